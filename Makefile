@@ -18,7 +18,7 @@ APIDIFF := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 export CGO_ENABLED = 0
 export GOFLAGS := -trimpath -gcflags=all=-dwarf=false -ldflags=-w $(shell $(GO) env GOFLAGS)
 
-# TIER has the flags of go test that select a tier; see internal/testenv. The gate has none.
+# TIER has the flags of go test that select a tier; see internal/test/testenv. The gate has none.
 TIER = -short
 # Many tests wait for timeouts, so more of them run at once than there are processors.
 GOTEST = $(GO) test $(RUN_FLAGS) -vet=off -timeout $(TIMEOUT) -p $(PACKAGES_AT_ONCE) -parallel $(TESTS_AT_ONCE)
@@ -33,14 +33,14 @@ export RAPID_SEED = $(CHAINMAIL_SEED)
 # These packages start first, so that none of them runs alone at the end.
 SLOWEST := ./integration/inprocess ./integration/internal/whole ./integration/internal/simtest
 # These packages have no goroutines, no clock and no I/O.
-PURE := ./ring ./coordinator/membership ./engine/core ./engine/protocol ./engine/dedup ./engine/due \
-	./engine/kinds ./engine/wire ./internal/detector
+PURE := ./ring ./coordinator/membership ./engine/core ./engine/protocol ./internal/actors/dedup ./internal/actors/due \
+	./internal/actors/kinds ./engine/wire ./internal/detector
 # These packages start the goroutines of members and clients, and the tests of ./client run whole
 # members. With the race detector, virtual time is ten times slower, so the other packages that
 # test whole members are left to race-all. So are the coordinator and Pebble, which would take a
 # ninth of the gate.
 CONCURRENT := ./client ./engine ./engine/store ./engine/store/postgres ./transport \
-	./internal/calls ./internal/host ./internal/member ./internal/syncx ./internal/watchdog
+	./internal/actors/calls ./internal/actors/host ./internal/member ./internal/syncx ./internal/watchdog
 
 .DEFAULT_GOAL := help
 
@@ -185,7 +185,7 @@ soak: simtest wholetest ## hours: whole members and the simulator for DURATION e
 	$(MAKE) integration-all TIER='-tags soak -count=3' TIMEOUT=0
 
 bench: ## numbers, each beside something measured in the same run
-	$(GO) test -tags nightly -run '^$$' -bench . -benchtime 1s ./ring ./engine/... ./transport ./integration/inprocess
+	$(GO) test -tags nightly -run '^$$' -bench . -benchtime 1s ./ring ./engine/... ./internal/actors/... ./transport ./integration/inprocess
 	cd bench && $(GO) run .
 
 cover: ## statement coverage of the gate, including the processes that it starts

@@ -6,9 +6,9 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/report"
 )
 

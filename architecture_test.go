@@ -17,109 +17,105 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
-// direction lists the forbidden imports, direct and indirect, with the reasons. Packages of this
-// module begin with a dot.
-var direction = []struct{ pkg, not, why string }{
-	{"./ring", "./", "the ring is pure and knows nobody"},
-	{"./ring", "net", "the ring does no I/O"},
-	{"./coordinator/membership", "github.com/hashicorp/raft", "the log's state is pure"},
-	{"./coordinator/membership", "net", "the log's state is pure"},
-	{"./coordinator/membership", "./engine", "the log does not know the engine"},
-	{"./engine/core", "./coordinator", "the core knows placements, not the log"},
-	{"./engine/core", "./transport", "the core says what is sent, not how"},
-	{"./engine/core", "net", "the core is pure"},
-	{"./engine/kinds", "net", "it is pure, and so are the due times that it imports"},
-	{"./engine/dedup", "net", "dedup tables are pure"},
-	{"./engine", "./coordinator", "internal/member connects them"},
-	{"./engine", "./transport", "internal/member connects them"},
-	{"./engine", "github.com/hashicorp/raft", "Raft is never in the path of reads and writes"},
-	{"./engine", "github.com/cockroachdb/pebble/v2", "the engine knows what a store does, not which one it is"},
-	{"./engine", "github.com/jackc/pgx/v5", "the engine knows what a store does, not which one it is"},
-	{"./transport", "./", "the transport moves bytes"},
-	{"./transport", "github.com/hashicorp/raft", "only the coordinator knows Raft"},
-	{"./coordinator", "./engine", "internal/member connects them"},
-	{"./coordinator", "./transport", "internal/member connects them"},
-	{"./internal/disk", "./", "it knows files, not what is in them"},
-	{"./internal/syncx", "./", "it only starts goroutines"},
-	{"./client", "github.com/hashicorp/raft", "clients need neither a log nor a store"},
-	{"./client", "go.etcd.io/bbolt", "clients need neither a log nor a store"},
-	{"./client", "github.com/cockroachdb/pebble/v2", "clients need neither a log nor a store"},
-	{"./client", "github.com/jackc/pgx/v5", "clients need neither a log nor a store"},
-	{"./client", "github.com/prometheus", "clients have no metrics of members"},
-	{"./client", "database/sql", "clients need neither a log nor a store"},
-	{".", "./internal/testenv", "programs that embed the package get no test code"},
-	{"./server", "./internal/testenv", "programs that embed the package get no test code"},
-	{".", "./server", "embedders get the command, the HTTP API and metrics only if they import them"},
-	{".", "github.com/jackc/pgx/v5", "only programs that import engine/store/postgres get the driver"},
-	{"./server/httpapi", "github.com/spf13/cobra", "the HTTP API does not need the command"},
-	{"./server/httpapi", "github.com/jackc/pgx/v5", "only programs that import engine/store/postgres get the driver"},
-	{"./server", "github.com/jackc/pgx/v5", "only programs that import engine/store/postgres get the driver"},
-	{"./server", "./cmd", "only the command cluster has the demo and its data"},
-	{"./cmd/cluster", "./integration", "tests are no part of the command"},
-	{"./cmd/cluster", "./examples", "examples are there to be changed"},
-	{".", "github.com/hashicorp/hcl/v2", "files are the command's"},
+// layer is a row of the table layers.
+type layer struct {
+	packages string
+	without  string // prefixes of what these packages must not import, even indirectly; * is the whole module
+	hidden   string // packages of lower layers that they must not import directly
+	why      string
 }
 
-// layers orders the packages of the product from the bottom up. A package imports only packages of lower
-// layers, so each of them can be read and tested without those above it.
-var layers = []string{
-	"ring rpc transport internal/binenc internal/descriptors internal/detector internal/logging internal/dns " +
-		"internal/plural internal/schema internal/syncx internal/watchdog",
-	"internal/view",
-	"admin engine/protocol internal/disk internal/rings internal/process internal/subcommand",
-	"engine/core engine/due engine/store internal/pki internal/pki/certs internal/upgrade",
-	"engine/dedup engine/kinds internal/snapshot",
-	"coordinator/membership engine/store/pebble engine/store/postgres engine/wire engine/messages internal/changes",
-	"coordinator/msgpack",
-	"coordinator engine internal/calls",
-	"internal/host",
-	"actor internal/report",
-	"actor/counter actor/cron actor/kv actor/lock actor/queue internal/member topic workflow",
-	". client",
-	"chainmailtest server/internal/config server/internal/kube server/api server/metrics",
-	"server/httpapi server/rows",
-	"server cmd/cluster/demo/load cmd/cluster/demo/navaids",
-	"cmd/cluster/demo",
-	"cmd/cluster",
-}
+const (
+	raftAndStores = "github.com/hashicorp/raft go.etcd.io/bbolt github.com/cockroachdb/pebble/v2 " + postgres
+	postgres      = "github.com/jackc/pgx/v5"
+	actors        = "internal/actors"
+)
 
-// hidden lists packages of lower layers that a package must not import directly.
-var hidden = map[string]string{
-	"internal/calls": "engine engine/core coordinator",
-	"internal/host":  "engine engine/core coordinator",
-	"actor":          "engine engine/core engine/protocol engine/kinds engine/dedup engine/due coordinator",
+// layers orders the packages of the product from the bottom up. A package imports only packages of earlier
+// rows, so each of them can be read and tested without those after it.
+var layers = []layer{
+	{packages: "internal/binenc internal/descriptors internal/detector internal/logging internal/dns internal/plural " +
+		"internal/syncx internal/watchdog rpc"},
+	{packages: "ring", without: "* net", why: "the ring is pure, and knows nobody"},
+	{packages: "transport", without: "* " + raftAndStores, why: "it moves bytes"},
+	{packages: "internal/view internal/disk"},
+	{packages: "admin internal/rings internal/process internal/subcommand internal/pki internal/pki/certs"},
+	{packages: "internal/upgrade"},
+
+	// Membership, replication, handoff and storage. None of this knows what an actor is.
+	{packages: "engine/protocol"},
+	{packages: "engine/core", without: "transport net", why: "the core is pure: it says what is sent, not how"},
+	{packages: "engine/store"},
+	{packages: "engine/store/pebble engine/store/postgres engine/wire"},
+	{packages: "engine", without: "transport " + raftAndStores,
+		why: "internal/member connects it to the transport and a store, and Raft is never in the path of a call"},
+	{packages: "coordinator/membership", without: "engine net " + raftAndStores, why: "the state of the Raft log is pure"},
+	{packages: "coordinator/msgpack"},
+	{packages: "coordinator", without: "engine transport", why: "internal/member connects them"},
+
+	// Actors.
+	{packages: actors + "/due " + actors + "/schema"},
+	{packages: actors + "/dedup " + actors + "/kinds", without: "net", why: "they are pure"},
+	{packages: actors + "/messages " + actors + "/changes internal/snapshot"},
+	{packages: actors + "/calls", hidden: "engine engine/core coordinator"},
+	{packages: actors + "/host", hidden: "engine engine/core coordinator"},
+	{packages: "actor", hidden: "engine engine/core engine/protocol coordinator " + actors + "/kinds " + actors + "/dedup " +
+		actors + "/due"},
+	{packages: "actor/counter actor/cron actor/kv actor/lock actor/queue topic workflow"},
+
+	// Members, clients and their interfaces.
+	{packages: "client", without: raftAndStores + " github.com/prometheus database/sql",
+		why: "clients have no log, no store and no metrics of members"},
+	{packages: "internal/report"},
+	{packages: "internal/member"},
+	{packages: ".", without: postgres + " github.com/hashicorp/hcl/v2", why: "embedders get neither unless they import it"},
+	{packages: "chainmailtest server/internal/config server/api server/metrics"},
+	{packages: "server/rows"},
+	{packages: "server/httpapi", without: postgres + " github.com/spf13/cobra", why: "the HTTP API does not need the command"},
+	{packages: "server", without: postgres, why: "only programs that import engine/store/postgres get the driver"},
+	{packages: "cmd/cluster/demo/load cmd/cluster/demo/navaids"},
+	{packages: "cmd/cluster/demo"},
+	{packages: "cmd/cluster"},
 }
 
 func TestLayers(t *testing.T) {
 	t.Parallel()
-	layer := map[string]int{}
-	for i, names := range layers {
-		for _, name := range strings.Fields(names) {
-			layer[name] = i + 1
+	row := map[string]int{}
+	for i, l := range layers {
+		for _, name := range strings.Fields(l.packages) {
+			row[name] = i + 1
 		}
 	}
 	module := reflect.TypeFor[Node]().PkgPath()
-	forTests := regexp.MustCompile(`^(examples|integration|internal/testenv)|/(storetest|pgtest)$`)
-	for _, line := range list(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...") {
-		var own []string // the package, and those of this module that it imports
-		for _, p := range strings.Fields(line) {
-			if rest, ok := strings.CutPrefix(p+"/", module+"/"); ok {
-				own = append(own, path.Clean(rest))
-			}
-		}
-		pkg := own[0]
+	shorten := func(pkg string) (name string, isOwn bool) {
+		rest, isOwn := strings.CutPrefix(pkg+"/", module+"/")
+		return path.Clean(rest), isOwn
+	}
+	forTests := regexp.MustCompile(`^(examples|integration|internal/test)|/storetest$`)
+	for _, line := range list(t, "-f", `{{.ImportPath}}|{{join .Imports " "}}|{{join .Deps " "}}`, "./...") {
+		parts := strings.Split(line, "|")
+		pkg, _ := shorten(parts[0])
 		if forTests.MatchString(pkg) {
 			continue
 		}
-		if layer[pkg] == 0 {
+		if row[pkg] == 0 {
 			t.Errorf("%s is in no layer", pkg)
+			continue
 		}
-		for _, dep := range own[1:] {
-			if layer[dep] == 0 || layer[dep] >= layer[pkg] || slices.Contains(strings.Fields(hidden[pkg]), dep) {
-				t.Errorf("%s in layer %d imports %s in layer %d", pkg, layer[pkg], dep, layer[dep])
+		l := layers[row[pkg]-1]
+		for _, dep := range strings.Fields(parts[2]) {
+			name, isOwn := shorten(dep)
+			isHidden := slices.Contains(strings.Fields(parts[1]), dep) && slices.Contains(strings.Fields(l.hidden), name)
+			if isOwn && (row[name] == 0 || row[name] >= row[pkg] || isHidden) {
+				t.Errorf("%s in layer %d imports %s in layer %d", pkg, row[pkg], name, row[name])
+			}
+			for _, banned := range strings.Fields(l.without) {
+				if banned == "*" && isOwn || strings.HasPrefix(name+"/", banned+"/") && name != "net/netip" {
+					t.Errorf("%s imports %s: %s", pkg, name, l.why)
+				}
 			}
 		}
 	}
@@ -142,35 +138,6 @@ func TestLineWidth(t *testing.T) {
 	})
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-// allowed has the exceptions from direction, by package.
-var allowed = map[string][]string{"./internal/disk": {"./internal/syncx"}}
-
-func TestImports(t *testing.T) {
-	t.Parallel()
-	deps := map[string][]string{}
-	module := reflect.TypeFor[Node]().PkgPath()
-	for _, line := range list(t, "-f", `{{.ImportPath}} {{join .Deps " "}}`, "./...") {
-		names := strings.Fields(strings.ReplaceAll(" "+line, " "+module, " ."))
-		deps[names[0]] = names
-	}
-	for pkg, imports := range deps {
-		if strings.HasPrefix(pkg, "./internal/") && slices.Contains(imports, ".") {
-			t.Errorf("%s imports the root package, which is above everything in internal/", pkg)
-		}
-	}
-	for _, d := range direction {
-		if deps[d.pkg] == nil {
-			t.Errorf("there is no package %s", d.pkg)
-		}
-		for _, dep := range deps[d.pkg] {
-			banned := dep == d.not || strings.HasPrefix(dep, strings.TrimSuffix(d.not, "/")+"/")
-			if banned && dep != d.pkg && !slices.Contains(allowed[d.pkg], dep) && !strings.HasPrefix(dep, "net/netip") {
-				t.Errorf("%s imports %s: %s", d.pkg, dep, d.why)
-			}
-		}
 	}
 }
 

@@ -8,9 +8,9 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/messages"
 	"chainmail/internal/report"
 )
 

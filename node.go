@@ -8,7 +8,7 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/rpc"
 )
 

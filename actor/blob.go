@@ -6,7 +6,7 @@ import (
 	"io"
 	"math"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // Blob is a sequence of bytes in pages of 4 KiB. A write replicates only the pages that it

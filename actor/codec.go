@@ -1,6 +1,6 @@
 package actor
 
-import "chainmail/internal/host"
+import "chainmail/internal/actors/host"
 
 // Codec encodes messages and pages. v is always a pointer. The encoding should be deterministic,
 // because a page is replicated whenever its bytes change.

@@ -13,8 +13,8 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
 

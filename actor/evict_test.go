@@ -10,7 +10,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestEvictionLosesNoWork fills the cache with other keys again and again. An activation with a timer

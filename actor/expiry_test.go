@@ -15,7 +15,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/internal/member"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
 

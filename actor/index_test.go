@@ -22,8 +22,8 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

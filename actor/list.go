@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"iter"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // List is a list for an actor's state, with a page for each element, so that only added or

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"chainmail/actor"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 	"chainmail/topic"
 )
 

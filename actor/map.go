@@ -5,7 +5,7 @@ import (
 	"iter"
 	"reflect"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // MapKey lists the types that the keys of a Map may have.

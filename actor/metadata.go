@@ -4,7 +4,7 @@ import (
 	"context"
 	"maps"
 
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 )
 
 // WithMetadata returns a context that attaches name/value pairs to the calls made with it, such as

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"reflect"
 
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
 

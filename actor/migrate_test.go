@@ -19,9 +19,9 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/api"
 )

@@ -12,7 +12,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // The messages of a key run without waiting for the commits of earlier ones, and run only once.

@@ -9,7 +9,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // The writes wait for their replicas for longer than a dedup table remembers. Each was sent only

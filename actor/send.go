@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
 

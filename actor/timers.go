@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // After sets a timer that sends req to the actor's own method m once, after d. The timer is set

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"reflect"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // Turn is the execution of one message by an actor. Handlers get it from Current. Code that runs

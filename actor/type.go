@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"time"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // Options configure how the keys of a type are stored and run. A zero field means its default.

@@ -5,7 +5,7 @@ import (
 	"iter"
 
 	"chainmail/admin"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/rpc"
 )
 

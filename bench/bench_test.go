@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestMain lets the test binary also be the processes of the parts.

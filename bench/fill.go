@@ -10,10 +10,10 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	backend "chainmail/engine/store/pebble"
+	"chainmail/internal/actors/kinds"
 	"chainmail/transport"
 )
 

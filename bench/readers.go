@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"chainmail/bench/load"
-	"chainmail/engine/kinds"
+	"chainmail/internal/actors/kinds"
 )
 
 // partSlowReaders opens connections that ask m1 for large values, lists and watches, and never

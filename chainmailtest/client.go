@@ -6,8 +6,8 @@ import (
 	"chainmail/client"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	actorhost "chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	actorhost "chainmail/internal/actors/host"
 )
 
 // Client returns a client that is connected to the cluster without being a member. The options may

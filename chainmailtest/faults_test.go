@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // Restarts are left out, because the course of their elections depends on Raft's random timers.

@@ -13,10 +13,10 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/engine/due"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	actors "chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/due"
+	actors "chainmail/internal/actors/host"
 	"chainmail/internal/report"
 )
 

@@ -16,7 +16,7 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/counter"
 	"chainmail/actor/kv"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/logging"
 	"chainmail/internal/pki"
 	"chainmail/rpc"

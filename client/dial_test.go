@@ -9,7 +9,7 @@ import (
 
 	"chainmail/chainmailtest"
 	"chainmail/client"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestDialPastSilentMembers connects a client whose first addresses do not answer, as if their

@@ -13,7 +13,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/client"
-	"chainmail/engine/kinds"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/pki/certs"
 	"chainmail/rpc"
 	"chainmail/server/api"

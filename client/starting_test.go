@@ -11,10 +11,10 @@ import (
 
 	"chainmail/client"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/kinds"
 	"chainmail/ring"
 	"chainmail/rpc"
 	"chainmail/transport"

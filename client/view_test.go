@@ -6,7 +6,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/ring"
 )
 

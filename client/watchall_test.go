@@ -21,9 +21,9 @@ import (
 	"chainmail/client"
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/binenc"
-	"chainmail/internal/calls"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

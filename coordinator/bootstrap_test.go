@@ -17,7 +17,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 func TestBootstrap(t *testing.T) {

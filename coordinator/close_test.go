@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 const closeLimit = 5 * time.Second

@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestStrayFailures checks that late failures of old heartbeats are ignored. Heartbeats to a member

@@ -13,7 +13,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/coordinator/msgpack"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/ring"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"chainmail/internal/dns"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 func TestSlowLookupOfSeedFinishesAndDelaysNothing(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/coordinator/msgpack"
 	"chainmail/internal/disk"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // persistentState is what a Raft node must not forget.

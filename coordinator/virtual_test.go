@@ -23,7 +23,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // The tests of this file run real Raft nodes with production's timeouts on a virtual clock. In a

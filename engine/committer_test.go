@@ -12,7 +12,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 const syncTime = time.Second

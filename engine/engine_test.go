@@ -13,11 +13,11 @@ import (
 	"go.uber.org/goleak"
 
 	"chainmail/engine/core"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/engine/wire"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/test/testenv"
 	"chainmail/ring"
 )
 

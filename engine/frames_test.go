@@ -8,7 +8,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // keyOf returns a key that a worker is responsible for.

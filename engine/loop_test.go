@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"chainmail/engine/core"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/test/testenv"
 )
 
 // startProbe starts a member that owns all keys, with a kind "probe" whose handler is f.

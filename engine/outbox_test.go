@@ -8,10 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/test/testenv"
 )
 
 // Messages of a lane arrive complete and in order, whatever else is sent. Each frame keeps the

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/test/testenv"
 )
 
 // TestManyDeadlines lets many calls expire at the same instant. The core answers only some of them

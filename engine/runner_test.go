@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
 )
 
 // Kinds is a Runner that has only pure handlers. They run immediately, in the goroutine that steps

@@ -12,7 +12,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/internal/view"
 )
 

@@ -11,8 +11,8 @@ import (
 	"weak"
 
 	"chainmail/engine/core"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
 )
 
 // Members with different numbers of workers serve the same keys. No write is lost, and queries

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // browser is a headless Chromium. It takes commands of the DevTools protocol, each a JSON object

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // certificates creates certificates for a member and a client. It returns their directory, and the

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/internal/calls"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/httpapi"
 )
 

@@ -16,7 +16,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/examples/internal/local"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/httpapi"
 	"chainmail/topic"

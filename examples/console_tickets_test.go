@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 var (

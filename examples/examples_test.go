@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // Each example's README says how it is run, in its first sh block, and what it prints, in its first

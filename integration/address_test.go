@@ -8,7 +8,7 @@ import (
 	"chainmail"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // killAndMove kills a member and configures it with new addresses. The caller starts it again.

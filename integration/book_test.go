@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // stubs has a shell function for each command in docs/operations.md that a test machine cannot run.

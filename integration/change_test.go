@@ -13,7 +13,7 @@ import (
 	"chainmail/cmd/cluster/demo/load"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
 

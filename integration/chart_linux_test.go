@@ -22,7 +22,7 @@ import (
 	"chainmail/cmd/cluster/demo/navaids"
 	"chainmail/coordinator/membership"
 	"chainmail/integration/internal/member/types"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 	"chainmail/server/rows"
 )

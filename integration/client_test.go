@@ -15,7 +15,7 @@ import (
 	"chainmail/client"
 	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -26,7 +26,7 @@ import (
 	"chainmail/internal/pki/certs"
 	"chainmail/internal/process"
 	"chainmail/internal/report"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 	"chainmail/server/rows"
 	"chainmail/transport"

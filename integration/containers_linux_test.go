@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 
 	"go.yaml.in/yaml/v3"
 )

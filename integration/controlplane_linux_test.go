@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"chainmail/internal/pki/certs"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // controlPlane is a real etcd, API server, scheduler and controller manager of Kubernetes. They run in

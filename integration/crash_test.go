@@ -18,7 +18,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // verdict is the JSON report that the demo promises.

@@ -17,7 +17,7 @@ import (
 	"chainmail"
 	"chainmail/cmd/cluster/demo/load"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
 

@@ -17,9 +17,9 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/pgtest"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/pgtest"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // Members with a store in memory are killed and restarted one after the other. The next member

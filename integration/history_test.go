@@ -14,9 +14,9 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/integration/internal/kvhistory"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
 

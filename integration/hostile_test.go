@@ -27,7 +27,7 @@ import (
 	"chainmail/integration/internal/hostile"
 	"chainmail/internal/pki/certs"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 	"chainmail/transport"
 )

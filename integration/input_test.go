@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // run runs the program as a client of a cluster. It returns the output, the error output and the

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 )
 
 // kubelet stands in for the kubelets, the DNS and the storage of Kubernetes. It runs the

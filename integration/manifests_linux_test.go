@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 
 	"go.yaml.in/yaml/v3"
 )

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/zip"

@@ -18,7 +18,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // netns is a set of network namespaces. Each member has one, and a bridge in another one connects

@@ -16,7 +16,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/api"
 )

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // oneMachine is the section of docs/operations.md that forms a cluster without other hosts.

@@ -15,9 +15,9 @@ import (
 
 	"chainmail"
 	"chainmail/integration/internal/member/types"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/api"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 const unitFile = "../deploy/cluster-agent.service"

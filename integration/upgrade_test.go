@@ -12,7 +12,7 @@ import (
 
 	"chainmail"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/internal/upgrade"
 )
 

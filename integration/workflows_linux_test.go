@@ -14,7 +14,7 @@ import (
 	"chainmail"
 	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
 

@@ -17,7 +17,7 @@ import (
 	"chainmail"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/plural"
 	"chainmail/server/api"
 	"chainmail/server/internal/config"

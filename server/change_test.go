@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
 

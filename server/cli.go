@@ -19,7 +19,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 	"chainmail/internal/subcommand"
 	"chainmail/server/api"
 )

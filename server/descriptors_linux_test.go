@@ -12,7 +12,7 @@ import (
 	"chainmail"
 	"chainmail/internal/descriptors"
 	"chainmail/internal/logging"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/internal/config"
 )
 

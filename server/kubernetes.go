@@ -12,7 +12,6 @@ import (
 
 	"chainmail/admin"
 	"chainmail/server/api"
-	"chainmail/server/internal/kube"
 )
 
 // revisionAnnotation identifies the values with which deploy/chart has rendered a StatefulSet.
@@ -25,10 +24,10 @@ func kubernetesCmd(c *cli) *cobra.Command {
 }
 
 // withKubernetes makes f the action of cmd, and gives it a client of the API server.
-func withKubernetes(cmd *cobra.Command, f func(k *kube.Client, args []string) error) {
-	dir := cmd.Flags().String("account-dir", kube.AccountDir, "`DIR` with the files of the pod's service account")
+func withKubernetes(cmd *cobra.Command, f func(k *kubeClient, args []string) error) {
+	dir := cmd.Flags().String("account-dir", kubeAccountDir, "`DIR` with the files of the pod's service account")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		k, err := kube.NewClient(*dir)
+		k, err := newKubeClient(*dir)
 		if err != nil {
 			return usage("this command runs only in a pod with a service account: %v", err)
 		}
@@ -45,7 +44,7 @@ func kubernetesFailed(err error) error {
 
 func zoneCmd() *cobra.Command {
 	cmd := newCommand("zone NODE LABEL FILE", cobra.ExactArgs(3), "Write a configuration file with a node's label as the zone")
-	withKubernetes(cmd, func(k *kube.Client, args []string) error {
+	withKubernetes(cmd, func(k *kubeClient, args []string) error {
 		name, label, file := args[0], args[1], args[2]
 		node, err := k.Node(cmd.Context(), name)
 		if err != nil {
@@ -65,7 +64,7 @@ func scaleCmd(c *cli) *cobra.Command {
 	revision := cmd.Flags().String("revision", "",
 		"do nothing if the number of pods is right, unless the annotation "+revisionAnnotation+" has this value")
 	c.addYesFlag(cmd)
-	withKubernetes(cmd, func(k *kube.Client, args []string) error {
+	withKubernetes(cmd, func(k *kubeClient, args []string) error {
 		pods, err := strconv.Atoi(args[1])
 		if err != nil || pods < 1 {
 			return usage("the number of pods is %s; it must be 1 or more", args[1])
@@ -83,7 +82,7 @@ func scaleCmd(c *cli) *cobra.Command {
 // admission policy forbids to everybody else.
 type scaling struct {
 	cli      *cli
-	kube     *kube.Client
+	kube     *kubeClient
 	name     string // of the StatefulSet
 	pods     int
 	revision string
@@ -92,7 +91,7 @@ type scaling struct {
 func (s *scaling) run(ctx context.Context) error {
 	set, err := s.kube.StatefulSet(ctx, s.name)
 	switch {
-	case errors.Is(err, kube.ErrNotFound):
+	case errors.Is(err, errKubeNotFound):
 		return s.releaseOrphans(ctx)
 	case err != nil:
 		return kubernetesFailed(err)
@@ -127,7 +126,7 @@ func (s *scaling) setPods(ctx context.Context, from int) error {
 func (s *scaling) releaseOrphans(ctx context.Context) error {
 	_, err := s.kube.Pod(ctx, s.podName(s.pods))
 	switch {
-	case errors.Is(err, kube.ErrNotFound):
+	case errors.Is(err, errKubeNotFound):
 		s.cli.say("StatefulSet %s does not exist yet; the ring is checked after its creation", s.name)
 		return nil
 	case err != nil:

@@ -22,7 +22,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/pki"
 	"chainmail/internal/pki/certs"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
 

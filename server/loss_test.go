@@ -6,7 +6,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // At each step from the loss of a key's majority to its next answer, the errors name the next command.

@@ -43,7 +43,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 	"chainmail/server/api"
 )
 

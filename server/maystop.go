@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/plural"
 	"chainmail/server/api"
 )

@@ -12,7 +12,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 func TestMayStopWaitsForTheOtherMembers(t *testing.T) {

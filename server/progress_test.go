@@ -7,7 +7,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 func TestProgressLineOffersAdviceOnlyAfterAWhile(t *testing.T) {

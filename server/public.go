@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"strings"
 
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/member"
 )
 

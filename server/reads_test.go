@@ -11,7 +11,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // readCounter counts the records that the members of a scene read from their stores.

@@ -22,7 +22,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/store"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // scene is a cluster in virtual time. The command line reaches its members without a network.

@@ -138,7 +138,8 @@ func TestNamedCommandsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, pattern := range []string{"../*.md", "../deploy/*.md", "../*.go", "../internal/*/*.go", "../coordinator/*.go",
+	for _, pattern := range []string{"../*.md", "../deploy/*.md", "../*.go", "../internal/*/*.go", "../internal/actors/*/*.go",
+		"../coordinator/*.go",
 		"../topic/*.go", "*.go", "*/*.go"} {
 		more, _ := filepath.Glob(pattern)
 		files = append(files, more...)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 	"chainmail/internal/member"
 	"chainmail/server/api"
 	"chainmail/transport"

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail/actor"
-	"chainmail/internal/host"
-	"chainmail/internal/schema"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/schema"
 	"chainmail/server/api"
 )
 

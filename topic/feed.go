@@ -4,10 +4,10 @@ import (
 	"strconv"
 
 	"chainmail/actor"
-	"chainmail/engine/kinds"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/messages"
 )
 
 // Change is the value of an event in a change feed. The key of the event is the key that has changed.

@@ -13,7 +13,7 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/kv"
 	"chainmail/admin"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
 )

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/due"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/messages"
 )
 
 // state is the actor state of a topic's key, which is a partition or a segment. A segment has only

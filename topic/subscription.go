@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/due"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
 	"chainmail/rpc"
 )
 

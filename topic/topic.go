@@ -15,8 +15,8 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/schema"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/schema"
 	"chainmail/rpc"
 )
 

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // traffic sends messages and requests between two members until stop is closed. It fails the test

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // A member that was away for long and then sends something gets its answer immediately. That it has

@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // visitor starts the transport of a client.

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // These tests run in virtual time over connections in memory: minutes take milliseconds, and times

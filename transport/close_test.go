@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // Close returns in time at any moment, with all kinds of traffic in both directions, and leaves no

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // texts returns the frames that a member has received.

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // countedConn counts its writes, and can be made to fail.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // countDials counts the dials of a member. It blocks those beyond maximum, because virtual time does

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 func tcpPair(t testing.TB) (near, far *net.TCPConn) {

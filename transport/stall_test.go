@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // lossyConn loses everything from the first write for which drops returns true, as TCP does when one

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // attempt is one call of the function of a Step or of an UndoFunc. It outlives the replay that has

@@ -3,8 +3,8 @@ package workflow
 import (
 	"fmt"
 
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/messages"
 )
 
 // A run has two size limits. The soft one is the member's limit for a state, and decides only

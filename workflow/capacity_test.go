@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 
 	"chainmail/actor"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/messages"
 )
 
 func TestSizesAreUpperBounds(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/messages"
 )
 
 // This file has the protocol between a child run and the parents that wait for it.

@@ -9,7 +9,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
 

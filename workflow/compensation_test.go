@@ -11,8 +11,8 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/internal/calls"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )

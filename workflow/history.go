@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 )
 
 // This file has the methods of turn that begin, interrupt and end single steps.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"chainmail/engine/protocol"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
 

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/messages"
 )
 
 // Limit is a concurrency limit: an option of Step that lets only a number of attempts run at once in the

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )

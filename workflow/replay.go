@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // replay is one call of a workflow function, from its start until the run waits or the function

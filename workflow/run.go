@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/due"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/host"
 )
 
 // The internal methods of a run's actor, which its reminders, other runs and concurrency limits

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"chainmail/actor"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
 

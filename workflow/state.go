@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/messages"
 )
 
 // Status is the status of a run or of a step.

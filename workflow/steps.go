@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // Context is the handle through which a workflow function takes steps. It is deliberately not a

@@ -7,9 +7,9 @@ import (
 	"iter"
 
 	"chainmail/actor"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

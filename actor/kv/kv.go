@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/kinds"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/ring"
 )
 

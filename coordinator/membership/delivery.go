@@ -6,7 +6,7 @@ import (
 )
 
 // Delivery is the cluster-wide state that controls the delivery of durable messages: whether it is
-// paused, and which backup snapshots are being taken. Package engine/messages explains why
+// paused, and which backup snapshots are being taken. Package internal/actors/messages explains why
 // restores need a pause, and what keys do while a snapshot runs.
 type Delivery struct {
 	Paused    bool              `json:"paused,omitempty" since:"2"`

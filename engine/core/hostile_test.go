@@ -9,7 +9,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // No message that can be decoded may make a Core panic, or stop it. The test changes a few fields of

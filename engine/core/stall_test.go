@@ -17,7 +17,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/rings"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/ring"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"chainmail/engine/protocol"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // copiesWithOneToken returns copies with a page of size bytes, whose keys have the same token.

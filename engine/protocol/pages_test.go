@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 
 	"pgregory.net/rapid"
 )

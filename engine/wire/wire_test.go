@@ -19,7 +19,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/internal/upgrade"
 	"chainmail/internal/view"
 	"chainmail/ring"

@@ -15,8 +15,8 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/httpapi"
 )

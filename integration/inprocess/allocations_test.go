@@ -10,7 +10,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestAllocations keeps the number of objects that a call allocates below a ceiling. All members

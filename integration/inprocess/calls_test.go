@@ -15,10 +15,10 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/engine/kinds"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -14,7 +14,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/internal/member"
 	"chainmail/internal/pki/certs"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/transport"
 )
 

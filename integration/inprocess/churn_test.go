@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestChurnLeavesNothing lets members come and go, and writes, reads and deletes keys. Some minutes

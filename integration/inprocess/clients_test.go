@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"chainmail/coordinator"
-	"chainmail/engine/dedup"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/kinds"
 	"chainmail/transport"
 )
 

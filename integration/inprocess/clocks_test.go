@@ -6,7 +6,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // A member's wall clock is corrected while it restarts. The others must not take its messages for late.

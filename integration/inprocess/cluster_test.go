@@ -22,7 +22,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/logging"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -10,12 +10,12 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/snapshot"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/transport"
 )
 

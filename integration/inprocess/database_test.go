@@ -12,7 +12,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/engine/store"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // hangingDatabase stands in for PostgreSQL. The writes of member m0 wait while hangs is set.

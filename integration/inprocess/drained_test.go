@@ -11,7 +11,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // A member that has handed over its copies frees their disk space, also after a crash.

@@ -10,7 +10,7 @@ import (
 
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 const (

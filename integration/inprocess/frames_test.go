@@ -10,9 +10,9 @@ import (
 	"chainmail"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/binenc"
-	"chainmail/internal/calls"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/transport"
 )
 

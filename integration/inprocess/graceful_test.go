@@ -14,7 +14,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -17,7 +17,7 @@ import (
 	"chainmail/client"
 	"chainmail/coordinator"
 	"chainmail/internal/pki/certs"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/transport"
 )

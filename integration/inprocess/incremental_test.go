@@ -17,7 +17,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/member"
 	"chainmail/internal/snapshot"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

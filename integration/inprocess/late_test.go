@@ -10,8 +10,8 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

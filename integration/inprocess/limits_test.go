@@ -17,7 +17,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
 	"chainmail/internal/snapshot"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/api"
 )

@@ -13,7 +13,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // addresses returns the addresses of a member in Raft and in the placement, without duplicates.

@@ -11,7 +11,7 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // text collects the log of a member.

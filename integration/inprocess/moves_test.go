@@ -13,8 +13,8 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/internal/calls"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

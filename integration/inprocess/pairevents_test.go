@@ -13,9 +13,9 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
 )

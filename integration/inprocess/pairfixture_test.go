@@ -15,7 +15,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
 	"chainmail/workflow"

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"chainmail"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestMemoryOfKeys keeps the memory that a key takes on top of its value below a ceiling. All

@@ -10,7 +10,7 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // ownerAt returns the member to which node sends the calls for a key.

@@ -13,7 +13,7 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -14,7 +14,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // putKeys writes 50 keys. The function that it returns checks that they all still have their value.

@@ -22,8 +22,8 @@ import (
 	_ "chainmail/engine/store/postgres"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
-	"chainmail/internal/pgtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/pgtest"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -16,7 +16,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/rings"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/ring"
 	"chainmail/rpc"
 )

@@ -19,7 +19,7 @@ import (
 	"chainmail/engine/wire"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/ring"
 	"chainmail/rpc"
 	"chainmail/transport"

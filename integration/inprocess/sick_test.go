@@ -20,7 +20,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/disk"
 	"chainmail/internal/member"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -1,6 +1,6 @@
 package inprocess
 
-import "chainmail/internal/testenv"
+import "chainmail/internal/test/testenv"
 
 // casesOfTier returns the cases that a test runs: all in the nightly tier, and otherwise the first half.
 // The race detector gets only the first case, because it needs the code to run just once.

@@ -14,7 +14,7 @@ import (
 	"chainmail/actor/queue"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

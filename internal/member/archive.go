@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 )
 
 // archive deletes the copies that this member has set aside after its removal. On a disk of the

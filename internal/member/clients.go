@@ -11,8 +11,8 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 	"chainmail/transport"
 )

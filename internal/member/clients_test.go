@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/transport"
 )
 

@@ -14,7 +14,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/syncx"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 )
 
 const (

@@ -3,7 +3,7 @@ package member
 import (
 	"time"
 
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/detector"
 	"chainmail/internal/syncx"
 )

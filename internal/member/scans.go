@@ -7,9 +7,9 @@ import (
 
 	"chainmail/engine"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/changes"
 	"chainmail/internal/binenc"
-	"chainmail/internal/calls"
-	"chainmail/internal/changes"
 	"chainmail/rpc"
 )
 

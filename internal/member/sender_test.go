@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/engine/protocol"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/transport"
 )
 

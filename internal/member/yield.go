@@ -10,7 +10,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/ring"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/internal/pki/certs"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/transport"
 )
 

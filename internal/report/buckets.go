@@ -10,8 +10,8 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/binenc"
-	"chainmail/internal/calls"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
 )

@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"chainmail/engine/due"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/due"
 	"chainmail/internal/binenc"
 )
 

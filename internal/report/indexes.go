@@ -13,7 +13,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/ring"
 	"chainmail/rpc"
 )

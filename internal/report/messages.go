@@ -9,8 +9,8 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/messages"
 )
 
 // StoredTypes returns the types whose keys belong in a snapshot, sorted.

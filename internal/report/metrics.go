@@ -8,7 +8,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 )
 
 // metric describes one metric of a member. Its value is read at each scrape.

@@ -22,9 +22,9 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 	"chainmail/internal/detector"
-	"chainmail/internal/host"
 	"chainmail/transport"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"chainmail/engine"
 	"chainmail/engine/core"
-	"chainmail/engine/due"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/binenc"
 )
 

@@ -11,10 +11,10 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/due"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/messages"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
 	"chainmail/rpc"

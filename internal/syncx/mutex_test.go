@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 func TestHoldersMaySleep(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // The level rises only if several collections agree, because each may have counted garbage. It does

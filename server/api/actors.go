@@ -13,10 +13,10 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/schema"
 	"chainmail/internal/member"
-	"chainmail/internal/schema"
 )
 
 // actorHandlers serves the routes that call, watch, list, save and restore actors.

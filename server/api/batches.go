@@ -8,9 +8,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

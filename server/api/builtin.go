@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"chainmail/actor"
-	"chainmail/engine/kinds"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

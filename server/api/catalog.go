@@ -10,9 +10,9 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 )
 

@@ -19,8 +19,8 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/cron"
 	"chainmail/chainmailtest"
-	"chainmail/internal/schema"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/schema"
+	"chainmail/internal/test/testenv"
 	"chainmail/topic"
 	"chainmail/workflow"
 )

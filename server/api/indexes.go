@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"chainmail/admin"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 )
 
 // Hit is a key that a query of an index has found. Value has the same format as in Item.

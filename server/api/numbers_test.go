@@ -14,7 +14,7 @@ import (
 	"chainmail/actor/queue"
 	"chainmail/admin"
 	"chainmail/engine/store"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // counts are the numbers of 64 bits in answers that measure or count something, by their names in

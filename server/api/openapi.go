@@ -12,10 +12,10 @@ import (
 
 	"chainmail/actor"
 	"chainmail/admin"
-	"chainmail/engine/kinds"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
-	"chainmail/internal/schema"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/schema"
 )
 
 // object is a JSON object in the generated OpenAPI document.

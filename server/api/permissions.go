@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 )
 
 // Permission allows calls to a method of an actor type.

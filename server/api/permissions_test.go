@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"chainmail/internal/host"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/test/testenv"
 )
 
 // grants are all kinds of permissions, each with its right for routes that call no actor, and the

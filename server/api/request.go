@@ -14,8 +14,8 @@ import (
 	"strconv"
 	"time"
 
-	"chainmail/internal/calls"
-	"chainmail/internal/schema"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/schema"
 )
 
 // reply sends v as a JSON response.

@@ -22,7 +22,7 @@ import (
 	"chainmail/actor/queue"
 	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 const readToken, operateToken = "read-token-read-token", "operate-token-operate"

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"chainmail/coordinator"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 )
 
 // route declares an HTTP route. The server, the OpenAPI document and the client all follow from it.

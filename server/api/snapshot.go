@@ -8,9 +8,9 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"

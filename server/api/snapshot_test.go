@@ -14,7 +14,7 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/chainmailtest"
 	"chainmail/internal/snapshot"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // A restore overwrites some keys, and others are unavailable. Its problem must not say that nothing

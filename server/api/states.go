@@ -8,10 +8,10 @@ import (
 	"net/http"
 	"slices"
 
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/rpc"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestStreamOfClosingServer checks that a caller does not take the events so far for the whole

@@ -14,8 +14,8 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/coordinator/msgpack"
-	"chainmail/internal/calls"
-	"chainmail/internal/testenv"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/test/testenv"
 )
 
 // All members have the same key for their sums, and nobody else learns it. The status commands and

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/rpc"
 	"chainmail/topic"
 )

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"slices"
 
-	"chainmail/internal/host"
-	"chainmail/internal/schema"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/schema"
 )
 
 // TypeMethod describes a method of an actor type, with the JSON schemas of its message and its

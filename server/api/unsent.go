@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/watchdog"
 	"chainmail/rpc"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"chainmail/chainmailtest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // No request waits longer than MaxWait, and no body is larger than maxBody.

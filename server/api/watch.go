@@ -13,7 +13,7 @@ import (
 	"net/url"
 	"time"
 
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 )
 
 // Watched is a watch event: the state of a key after a change. Value has the same format as in

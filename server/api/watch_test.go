@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // hanging members send one event, and then nothing any more. The event tells what they were asked.

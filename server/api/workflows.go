@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 	"chainmail/internal/member"
 	"chainmail/internal/report"
 	"chainmail/workflow"

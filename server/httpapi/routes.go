@@ -5,9 +5,9 @@ import (
 	"net/http"
 
 	"chainmail/actor"
-	"chainmail/internal/calls"
-	"chainmail/internal/host"
-	"chainmail/internal/schema"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/schema"
 	"chainmail/server/api"
 )
 

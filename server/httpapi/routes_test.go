@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/httpapi"
 	"chainmail/workflow"

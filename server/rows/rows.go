@@ -15,7 +15,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"chainmail/engine/kinds"
+	"chainmail/internal/actors/kinds"
 )
 
 // Row is a key and its value to import into a kv actor, with their line number in the file.

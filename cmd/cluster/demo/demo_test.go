@@ -12,7 +12,7 @@ import (
 	"chainmail/admin"
 	"chainmail/cmd/cluster/demo/load"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
 

@@ -22,7 +22,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/engine/store/internal/storetest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // bulkPuts returns the writes of a bulk copy of n keys with 1 KiB each, in token order, and adds them

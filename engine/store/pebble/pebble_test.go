@@ -26,7 +26,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/engine/store/internal/storetest"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // place is a directory with a store. Its memtables are small, so that tests reach tables and compactions.

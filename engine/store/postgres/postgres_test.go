@@ -22,7 +22,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/engine/store/internal/storetest"
-	"chainmail/internal/pgtest"
+	"chainmail/internal/test/pgtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

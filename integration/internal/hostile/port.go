@@ -11,7 +11,7 @@ import (
 	"chainmail/coordinator/msgpack"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/transport"
 )
 

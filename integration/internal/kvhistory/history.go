@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"chainmail/chainmailtest"
-	"chainmail/engine/kinds"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 const moduleRoot = "../../.."

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	"chainmail/engine/dedup"
-	"chainmail/engine/due"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/kinds"
 )
 
 // The simulated actors are pure functions of a state, which is a string. Their types are:

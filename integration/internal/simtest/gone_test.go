@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestGone lets a member die permanently while another one joins, in runs without other trouble.

@@ -9,7 +9,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestSlowMembersCauseNoWork grows a cluster, replaces a member and shrinks it again, while clients read

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/due"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/messages"
 )
 
 // With Load.Messages, a few keys of type msg send numbered durable messages to each other and to

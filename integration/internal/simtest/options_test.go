@@ -3,7 +3,7 @@ package simtest
 import (
 	"testing"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 // TestWithout checks that each kind of trouble can be turned off by name. For some seed this must

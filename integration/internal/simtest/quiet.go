@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
 )
 
 // awaitQuiet runs until the cluster has converged (see whyNotConverged), and fails the run if that takes

@@ -8,8 +8,8 @@ import (
 	"runtime/debug"
 	"time"
 
-	"chainmail/engine/dedup"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/dedup"
 )
 
 // Sim is one simulation run. It has the virtual clock, the source of randomness, and the parts of

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/internal/upgrade"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/internal/upgrade"
 )
 

@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 	"time"
 
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
 )
 
 // watcher is a simulated client that watches one key at a time, through random members. It checks

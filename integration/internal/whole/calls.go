@@ -8,8 +8,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"chainmail/engine/kinds"
+	"chainmail/internal/actors/kinds"
 )
 
 // deleter writes and deletes a few keys, and repeats old writes. A write has one stamp. A second

@@ -11,7 +11,7 @@ import (
 	"chainmail/actor"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/kinds"
+	"chainmail/internal/actors/kinds"
 	internalmember "chainmail/internal/member"
 	"chainmail/rpc"
 )

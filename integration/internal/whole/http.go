@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/engine/kinds"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 	"chainmail/server/api"
 )

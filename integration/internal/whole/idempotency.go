@@ -14,7 +14,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/admin"
-	"chainmail/engine/dedup"
+	"chainmail/internal/actors/dedup"
 	"chainmail/rpc"
 )
 

@@ -12,9 +12,9 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/admin"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 	"chainmail/topic"
 )

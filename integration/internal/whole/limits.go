@@ -7,7 +7,7 @@ import (
 
 	"chainmail"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/rpc"
 )
 

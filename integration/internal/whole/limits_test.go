@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

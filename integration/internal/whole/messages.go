@@ -12,7 +12,7 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/engine/protocol"
-	"chainmail/internal/host"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
 

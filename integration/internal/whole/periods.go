@@ -3,7 +3,7 @@ package whole
 import (
 	"sync"
 
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 )
 
 // periods counts periods of time, which may overlap.

@@ -11,7 +11,7 @@ import (
 
 	"chainmail"
 	"chainmail/coordinator"
-	"chainmail/engine/kinds"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"sync"
 
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 	"chainmail/rpc"
 )
 

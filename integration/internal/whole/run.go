@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/coordinator"
-	"chainmail/internal/calls"
+	"chainmail/internal/actors/calls"
 )
 
 // Run carries out a script in a synctest bubble. It returns what was wrong, or "".

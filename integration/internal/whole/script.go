@@ -10,7 +10,7 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/engine/kinds"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

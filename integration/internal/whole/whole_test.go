@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 )
 
 var (

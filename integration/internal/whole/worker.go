@@ -17,8 +17,8 @@ import (
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/admin"
-	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
 

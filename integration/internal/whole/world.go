@@ -16,7 +16,7 @@ import (
 	"chainmail"
 	"chainmail/chainmailtest"
 	"chainmail/internal/logging"
-	"chainmail/internal/testenv"
+	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 

@@ -1,0 +1,98 @@
+package calls
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"time"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
+	"chainmail/rpc"
+)
+
+// PageEvent is a watch event with the raw pages of a state, which must not be modified. While nothing
+// changes, there is an event without a key every few seconds.
+type PageEvent = rpc.Event[map[string][]byte]
+
+// watchTimeout is the timeout of a watcher's long poll: a key that has not changed by then sends an empty
+// answer. It also bounds how long a watcher can be stuck at an owner that does not know that it has
+// been replaced.
+const watchTimeout = 5 * time.Second
+
+// Watch yields the current state of one key, and then its latest state whenever that has changed,
+// as undecoded pages.
+func Watch(ctx context.Context, s Sender, typ, key string) iter.Seq2[PageEvent, error] {
+	return func(yield func(PageEvent, error) bool) {
+		q := protocol.Request{Key: protocol.Key{Type: typ, Name: key}, Method: protocol.WatchMethod}
+		for {
+			answer, err := Poll(ctx, s, Call{Request: q, Shown: "watch", ReadOnly: true})
+			if err != nil {
+				yield(PageEvent{Key: key}, err)
+				return
+			}
+			var event PageEvent // a progress notification, if the poll has timed out
+			if len(answer) > 0 {
+				state, err := kinds.ParseWatchedState(answer)
+				if err != nil {
+					yield(PageEvent{Key: key}, err)
+					return
+				}
+				q.Body = state.ETag
+				event = PageEvent{Key: key, Deleted: len(state.Pages) == 0, State: state.Pages}
+			}
+			if !yield(event, nil) {
+				return
+			}
+		}
+	}
+}
+
+// Decode converts watch events with raw pages to typed events, using the function read to decode
+// each state. Raw events without a key become progress notifications if opts ask for them, and are
+// dropped otherwise.
+func Decode[T any](in iter.Seq2[PageEvent, error], read func(pages map[string][]byte) (T, error),
+	opts []rpc.WatchOption) iter.Seq2[rpc.Event[T], error] {
+	progress := slices.Contains(opts, rpc.WithProgress())
+	return func(yield func(rpc.Event[T], error) bool) {
+		for e, err := range in {
+			out := rpc.Event[T]{Key: e.Key, Deleted: e.Deleted && e.Key != "", Progress: e.Key == "" && err == nil}
+			if out.Progress && !progress {
+				continue
+			}
+			if err == nil && !out.Deleted && !out.Progress {
+				out.State, err = read(e.State)
+			}
+			if !yield(out, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// Poll makes a read-only call, which may be a long poll, and returns the answer. It retries after
+// transient errors until ctx ends or s is closed.
+func Poll(ctx context.Context, s Sender, c Call) ([]byte, error) {
+	for {
+		wait, done := context.WithTimeout(ctx, watchTimeout)
+		r, err := s.Do(wait, c)
+		done()
+		switch {
+		case err == nil:
+			return r.Body, nil
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		case !mayRepeat(err):
+			return nil, err
+		case !Sleep(ctx, maxPause):
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// mayRepeat reports whether a call has failed with a transient error, so that a retry may succeed.
+func mayRepeat(err error) bool {
+	call, ok := errors.AsType[*rpc.Error](err)
+	return ok && call.Class.Transient()
+}

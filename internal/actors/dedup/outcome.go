@@ -1,0 +1,148 @@
+package dedup
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/binenc"
+)
+
+// DefaultRetention is how long the outcome of a call with an idempotency key is kept by default.
+const DefaultRetention = 24 * time.Hour
+
+const (
+	// MaxKeptOutcomeBytes is the size of an actor's outcomes above which they move to records. That is about
+	// 130 with short answers. Each new activation reads and sends all of them, which then costs as much as four
+	// plain writes of cold keys.
+	MaxKeptOutcomeBytes = 16 << 10
+	// MaxOutcomeBytes is the size from which new calls with an idempotency key wait for that move.
+	MaxOutcomeBytes = 256 << 10
+	// removalsPerRetention bounds how often a key is woken to remove expired outcomes.
+	removalsPerRetention = 8
+)
+
+// Outcome is what an actor keeps of a call with an idempotency key. It is the data of the page
+// OutcomePage, and is committed with the call's effect:
+//
+//	removeAt     8 bytes; when the key is woken to remove it
+//	expiresAt    8 bytes; the end of the retention period. These two are its lifetime.
+//	callHash     3 times 8 bytes
+//	stamp        version, number, sequence and member, as in package binenc
+//	result       AppCode, HasSideEffects, Text and Body, as in package binenc
+type Outcome []byte
+
+const (
+	lifetimeBytes = 16
+	callHashBytes = 24
+)
+
+// OutcomePage returns the name of the page with the outcome for an idempotency key.
+func OutcomePage(idempotencyKey string) string {
+	return protocol.OutcomePrefix + hashName([]byte(idempotencyKey))
+}
+
+// hashName returns 128 bits of the SHA-256 of data, in 22 characters.
+func hashName(data []byte) string {
+	sum := sha256.Sum256(data)
+	return base64.RawURLEncoding.EncodeToString(sum[:16])
+}
+
+// NewOutcome returns the Outcome of the call e, which has run with the result x. It expires after retention.
+func NewOutcome(e *protocol.Execute, x *protocol.Executed, now due.Wall, retention time.Duration) Outcome {
+	const stampAndLengths = 48
+	expiresAt := now.Add(retention)
+	b := make([]byte, 0, lifetimeBytes+callHashBytes+stampAndLengths+len(x.Text)+len(x.Body))
+	b = expiresAt.Add(retention / removalsPerRetention).Append(b)
+	b = expiresAt.Append(b)
+	call := hashCall(&e.Request)
+	for _, n := range [...]uint64{call.method, call.messageType, call.body} {
+		b = binary.BigEndian.AppendUint64(b, n)
+	}
+	for _, n := range [...]uint64{e.Next.Epoch.Version, e.Next.Epoch.Number, e.Next.Seq} {
+		b = binenc.AppendNumber(b, n)
+	}
+	b = binenc.Append(b, e.Next.Epoch.Member)
+	b = binenc.AppendNumber(b, uint64(x.AppCode))
+	b = binenc.AppendBool(b, x.HasSideEffects)
+	return binenc.Append(binenc.Append(b, x.Text), x.Body)
+}
+
+// ExpiresAt returns the end of the retention period. It is 0 if o is empty.
+func (o Outcome) ExpiresAt() due.Wall { return due.WallIn(o[min(8, len(o)):]) }
+
+// Repeat returns the answer to e, a call with the same idempotency key: the first result, or
+// protocol.AppKeyReused if e asks for something else. The answer has the first call's stamp.
+func (o Outcome) Repeat(e *protocol.Execute) *protocol.Executed {
+	r := binenc.NewReader(o)
+	r.Take(lifetimeBytes)
+	fixed := func() uint64 { return uint64(due.WallIn(r.Take(8))) }
+	first := callHash{method: fixed(), messageType: fixed(), body: fixed()}
+	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
+	x.Stamp.Epoch.Version = r.Number()
+	x.Stamp.Epoch.Number = r.Number()
+	x.Stamp.Seq = r.Number()
+	x.Stamp.Epoch.Member = r.Text()
+	appCode, hasSideEffects, text, body := uint16(r.Number()), r.Byte() == 1, r.Text(), r.Bytes()
+	switch {
+	case !r.Whole(): // only a restore can bring such a page
+		x.Stamp = protocol.Stamp{}
+		x.AppCode = protocol.AppUnknown
+		x.Text = fmt.Sprintf("the outcome of idempotency key %q of %s cannot be decoded; read what the call changes",
+			e.IdempotencyKey, e.Key)
+	case !first.isRepeatedBy(&e.Request):
+		x.AppCode = protocol.AppKeyReused
+		x.Text = fmt.Sprintf("idempotency key %q of %s was already used for another method or body, which may have "+
+			"taken effect; this call of %s was not run; use a new key only if it is a new request",
+			e.IdempotencyKey, e.Key, e.Method)
+	default:
+		x.AppCode = appCode
+		x.HasSideEffects = hasSideEffects
+		x.Text = text
+		x.Body = bytes.Clone(body) // the caller may modify it
+	}
+	return x
+}
+
+// callHash identifies what a call asks for, so that an idempotency key cannot be used for something else.
+type callHash struct {
+	method      uint64 // with the TTL
+	messageType uint64 // see protocol.Request
+	body        uint64
+}
+
+func hashCall(q *protocol.Request) callHash {
+	hash := func(data []byte) uint64 {
+		sum := sha256.Sum256(data)
+		return binary.BigEndian.Uint64(sum[:])
+	}
+	var buffer [64]byte
+	method := append(binary.BigEndian.AppendUint64(buffer[:0], uint64(q.TTL)), q.Method...)
+	return callHash{method: hash(method), messageType: q.MessageType, body: hash(q.Body)}
+}
+
+// isRepeatedBy is the rule for repeats. The method must be the same. If the message's type is the same too,
+// or is not known, the bytes must be equal. Otherwise another version of the program has sent the call.
+// It may encode the same message differently, so the bytes are not compared.
+func (first callHash) isRepeatedBy(q *protocol.Request) bool {
+	this := hashCall(q)
+	isOtherVersion := this.messageType != first.messageType && this.messageType != 0 && first.messageType != 0
+	isSameMessage := this.body == first.body && !q.IsRepeatOnly
+	return this.method == first.method && (isOtherVersion || isSameMessage)
+}
+
+// ExpireOutcomes returns the changes that remove a key's expired outcomes. The key is woken for that some
+// time after the first one has expired, so that one write removes many.
+func ExpireOutcomes(state protocol.Pages, now due.Wall) (changes []protocol.Change) {
+	for p := range state.Under(protocol.OutcomePrefix, "") {
+		if min(Outcome(p.Data).ExpiresAt(), due.WallIn(p.Data)) <= now {
+			changes = append(changes, protocol.Change{Name: p.Name, Delete: true})
+		}
+	}
+	return changes
+}

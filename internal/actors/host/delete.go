@@ -1,0 +1,57 @@
+package host
+
+import (
+	"errors"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
+)
+
+// deletedByOperator is the reason with which runDelete ends an activation.
+const deletedByOperator = "deleted"
+
+// runDelete removes a key for an operator, as Turn.Delete would. It runs no code of the application, so
+// it also works if the state cannot be loaded. d is nil for a built-in type.
+func runDelete(d *Type, e *protocol.Execute) *protocol.Executed {
+	if !e.State.HasState() {
+		return failed(e, protocol.Errorf(protocol.AppNotFound, "the key has no state"))
+	}
+	if err := d.checkDelete(e.State); err != nil {
+		return failed(e, protocol.Errorf(protocol.AppInvalid, "%v", err))
+	}
+	x := e.Outcome()
+	x.Changes = []protocol.Change{{Delete: true}}
+	x.Stop = true
+	x.Reason = deletedByOperator
+	return x
+}
+
+// checkDelete returns an error if other keys rely on the key with the given pages.
+func (d *Type) checkDelete(pages protocol.Pages) error {
+	switch {
+	case d == nil:
+		return nil
+	case d.isDerived:
+		return errors.New("it is the claim of a unique value; delete or change the key that has the value")
+	case d.CheckDelete == nil:
+		return nil
+	}
+	state, err := d.ReadAll(kinds.PagesAfter(pages.Each(), nil))
+	if err != nil {
+		return nil // handlers fail on this key, and only a delete or a restore can repair it
+	}
+	return d.CheckDelete(state)
+}
+
+// runAbandoned runs a request for a key whose type no program has any more. An operator can delete
+// the key. Everything else waits, because the type may return.
+func (h *Host) runAbandoned(e *protocol.Execute) *protocol.Executed {
+	if e.Method == protocol.DeleteMethod {
+		return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return runDelete(nil, e) }))
+	}
+	x := failed(e, protocol.Errorf(protocol.AppUnavailable, "no member has the type of %s any more; "+
+		"start one with it, or delete the key", e.Key))
+	x.Stop = true // or its reminders would wake it again and again
+	x.Reason = stopped
+	return h.finishWrite(e, x) // its outcomes expire all the same
+}

@@ -1,0 +1,154 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"chainmail/coordinator/membership"
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
+	"chainmail/rpc"
+)
+
+// IndexCounter counts a member's copies by their marks in a protocol.IndexSet. *store.Store implements it.
+type IndexCounter interface {
+	Indexed(typ, mark string) (with, without int)
+}
+
+const (
+	// buildInterval is the interval at which a member looks for copies that are not in an index.
+	buildInterval = 500 * time.Millisecond
+	// rebuildPause and rebuildCost bound how often a member scans a type for them: the pause after a scan
+	// is rebuildPause plus rebuildCost times its duration, without the time for writes.
+	rebuildPause = 2 * time.Second
+	rebuildCost  = 20
+)
+
+// BuildIndexes adds this member's share of the keys to the indexes that lack them, until ctx is done. Keys
+// lack an index after it was added to their type, and after a restore. Those that have failed are tried
+// again after migrateInterval or more.
+func (h *Host) BuildIndexes(ctx context.Context, copies CopyLister, counter IndexCounter) {
+	types := slices.DeleteFunc(slices.Clone(h.cfg.Types), func(d *Type) bool { return len(d.indexes) == 0 })
+	nextRetry := map[*Type]time.Time{}
+	for pause := buildInterval; len(types) > 0 && calls.Sleep(ctx, pause); {
+		pause = buildInterval
+		for _, d := range types {
+			var missing, failed []*Index
+			for _, x := range d.indexes {
+				// Until an index is enforced, a member without it may take the keys out again.
+				c := membership.Constraint{Type: d.Name, Index: x.Name, IsUnique: x.IsUnique}
+				if !h.cfg.Caller.Placements.Placement().Constraints.Has(c) {
+					continue
+				}
+				if _, n := counter.Indexed(d.Name, x.mark()); n > 0 {
+					missing = append(missing, x)
+				}
+				if n, _ := counter.Indexed(d.Name, x.failedMark()); n > 0 && time.Now().After(nextRetry[d]) {
+					failed = append(failed, x)
+				}
+			}
+			if len(missing)+len(failed) == 0 {
+				continue
+			}
+			scanning := h.buildIndexes(ctx, copies, d, missing, failed)
+			pause += rebuildPause + rebuildCost*scanning
+			if len(failed) > 0 {
+				nextRetry[d] = time.Now().Add(migrateInterval + pausePerScan*scanning)
+			}
+		}
+	}
+}
+
+// buildIndexes converts the keys that one of the indexes in missing lacks, or for which one of those in
+// failed has failed. It returns the time that it has spent on finding them.
+func (h *Host) buildIndexes(ctx context.Context, copies CopyLister, d *Type, missing, failed []*Index) time.Duration {
+	selects := func(pages protocol.Pages) bool {
+		marks := protocol.IndexSetOf(pages)
+		return slices.ContainsFunc(missing, func(x *Index) bool { return marks.IsMissing(x.mark()) }) ||
+			slices.ContainsFunc(failed, func(x *Index) bool { return marks.Has(x.failedMark()) })
+	}
+	return h.convertAll(ctx, copies, d, selects, func(name string, err error) {
+		if err == nil {
+			return
+		}
+		key := protocol.Key{Type: d.Name, Name: name}
+		for _, x := range slices.Concat(missing, failed) {
+			h.noteIndexProblem(key, x, err.Error())
+		}
+		// One key that cannot be loaded or written must not keep the index from all others.
+		if class := rpc.ClassOf(err); class == rpc.ErrFailed || class == rpc.ErrRejected || class == rpc.ErrDuplicate {
+			// If this fails too, the next scan finds the key again.
+			_, _ = calls.Of(h.cfg.Node).Do(ctx, calls.Call{Request: protocol.Request{Key: key, Method: skipIndexesMethod}})
+		}
+	})
+}
+
+// runConvert brings the schema version and the indexes of a key up to date, whose state is not loaded.
+// It does not activate the actor. So an index does not depend on whatever OnActivate needs, and a scan
+// of all keys does not leave them in memory.
+func (i *instance) runConvert(ctx *turnCtx, e *protocol.Execute) *protocol.Executed {
+	x := e.Outcome()
+	_, isActive := e.State.Get(protocol.ActivePage)
+	x.Stop = e.First && !isActive
+	x.Reason = stopped
+	if !e.State.HasState() {
+		return x
+	}
+	st, changes, err := i.load(e)
+	if err == nil {
+		x.Changes = changes
+		err = i.updateIndexes(ctx, st, e, x)
+	}
+	if err != nil {
+		return i.failed(&ctx.turn, e, err)
+	}
+	isMigrated := len(changes) > 0
+	if isMigrated && slices.ContainsFunc(x.Changes, i.d.removesTerm) && i.h.mayLog(i.d.Name+" terms") {
+		i.h.log.Warn("a conversion has changed indexed values, so queries find old and new ones until all keys "+
+			"are converted; to avoid that, give the index a new name", "type", i.d.Name)
+	}
+	return x
+}
+
+// removesTerm reports whether a change takes a value out of an index that d has.
+func (d *Type) removesTerm(ch protocol.Change) bool {
+	term, isTerm := strings.CutPrefix(ch.Name, protocol.TermPrefix)
+	index, _ := protocol.ParseTerm(term)
+	return ch.Delete && isTerm && d.Index(index) != nil
+}
+
+// runSkipIndexes marks the key as failed in each index that lacks it. It does not load the state, and
+// keeps the pages of its values.
+func (i *instance) runSkipIndexes(e *protocol.Execute) *protocol.Executed {
+	x := e.Outcome()
+	before := protocol.IndexSetOf(e.State)
+	after := string(before)
+	for _, index := range i.d.indexes {
+		if before.IsMissing(index.mark()) {
+			after += protocol.FailedPrefix + index.mark() + "/"
+		}
+	}
+	if after == string(before) {
+		return x
+	}
+	x.Changes = []protocol.Change{{Name: after}}
+	if _, isStored := e.State.Get(string(before)); isStored {
+		x.Changes = append(x.Changes, protocol.Change{Name: string(before), Delete: true})
+	}
+	return x
+}
+
+func (h *Host) noteIndexProblem(key protocol.Key, x *Index, why string) {
+	h.indexProblems.Store(key.Type+"/"+x.Name, fmt.Sprintf("key %q: %s", key.Name, why))
+}
+
+// IndexProblem returns the reason for this member's latest failure to add a key to a secondary
+// index, or "".
+func (h *Host) IndexProblem(typ, index string) string {
+	problem, _ := h.indexProblems.Load(typ + "/" + index)
+	text, _ := problem.(string)
+	return text
+}

@@ -1,0 +1,92 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"reflect"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/schema"
+)
+
+// FromJSON converts a message of m from JSON to the codec of its type, for callers that are not Go
+// programs. Protobuf messages use protobuf's own JSON format. Only a message without fields may be
+// left out. The error names neither the method nor the type, because an application's customers see it.
+func (m *Method) FromJSON(text []byte) ([]byte, error) {
+	if err := schema.CheckPresent(text, m.Message); err != nil {
+		return nil, protocol.Errorf(protocol.AppBadBody, "%v", err)
+	}
+	v := reflect.New(m.Message).Interface()
+	if len(text) > 0 {
+		if err := readJSON(text, v); err != nil {
+			return nil, protocol.Errorf(protocol.AppBadBody, "%v", err)
+		}
+	}
+	body, err := m.d.Codec.Marshal(v)
+	if err != nil { // for example, it is nested too deeply
+		return nil, protocol.Errorf(protocol.AppBadBody, "the message cannot be encoded: %v", err)
+	}
+	return body, nil
+}
+
+// toJSON converts an answer of m to JSON.
+func (m *Method) toJSON(body []byte) ([]byte, error) {
+	v := reflect.New(m.Answer).Interface()
+	if err := m.decodeAnswer(body, v); err != nil {
+		return nil, err
+	}
+	return MarshalJSON(v)
+}
+
+// AskJSON calls the actor method m with a message in JSON, and returns the answer in JSON.
+func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (answer []byte, err error) {
+	body, decodeErr := m.FromJSON(c.Body)
+	if decodeErr != nil && (c.IdempotencyKey == "" || c.ReadOnly) {
+		return nil, decodeErr
+	}
+	c.Body = body
+	c.MessageType = m.messageType
+	// Even a text that this program refuses may repeat a call that another version has run.
+	c.IsRepeatOnly = decodeErr != nil
+	r, err := m.do(ctx, s, c)
+	if decodeErr != nil && calls.AppCode(err) == protocol.AppBadBody { // it was not a repeat
+		return nil, decodeErr
+	}
+	if err != nil {
+		return nil, m.d.withListed(err)
+	}
+	answer, err = m.toJSON(r.Body)
+	return answer, m.answerError(c.Key.Name, &r, "cannot be written as JSON", err)
+}
+
+// readJSON decodes JSON. It refuses unknown fields, because a misspelt field would be lost
+// silently.
+func readJSON(raw []byte, v any) error {
+	if m, ok := unmarshalTarget(v).(proto.Message); ok {
+		return protojson.Unmarshal(raw, m)
+	}
+	r := json.NewDecoder(bytes.NewReader(raw))
+	r.DisallowUnknownFields()
+	if err := r.Decode(v); err != nil {
+		return schema.Explain(err, reflect.TypeOf(v).Elem())
+	}
+	if _, err := r.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("there is more text after the JSON value")
+	}
+	return nil
+}
+
+// MarshalJSON returns the JSON of the value that v points to, in the form that FromJSON reads.
+func MarshalJSON(v any) ([]byte, error) {
+	if m, ok := marshalSource(v).(proto.Message); ok {
+		return protojson.Marshal(m)
+	}
+	return json.Marshal(v)
+}

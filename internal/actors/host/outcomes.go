@@ -1,0 +1,86 @@
+package host
+
+import (
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/messages"
+)
+
+// runOnce runs a call with an idempotency key, unless the actor or a record has its outcome. It adds a new
+// outcome to the handler's write. Package dedup describes the design.
+func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
+	if protocol.IsInternal(e.Method) || h.isQuery(e.Key.Type, e.Method) {
+		// Keeping the outcome is a write, and the caller may be permitted only to read.
+		return failed(e, protocol.Errorf(protocol.AppInvalid,
+			"%s of %s is a query, which takes no idempotency key; mark the request as ReadOnly", e.Method, e.Key))
+	}
+	page, now := dedup.OutcomePage(e.IdempotencyKey), h.Now()
+	data, _ := e.State.Data(page)
+	outcome := dedup.Outcome(data)
+	if outcome.ExpiresAt() <= now && dedup.MayHaveRecords(e.State, now) {
+		found := h.takeLookup(a.activation(e), e, page)
+		if found == nil {
+			return postponed(e)
+		}
+		if found.err != nil {
+			return failed(e, protocol.Errorf(protocol.AppUnknown, "this call has not run, but an earlier one with its "+
+				"idempotency key may have; repeat it: %s cannot read that outcome: %v", e.Key, found.err))
+		}
+		outcome = found.outcome
+	}
+	switch {
+	case now < outcome.ExpiresAt():
+		return h.interceptDuplicate(h.incomingContext(e), e, outcome.Repeat(e))
+	case e.IsRepeatOnly:
+		return h.interceptDuplicate(h.incomingContext(e), e,
+			failed(e, protocol.Errorf(protocol.AppBadBody, "the message for %s of %s cannot be decoded", e.Method, e.Key)))
+	case e.Delivery.Paused: // the outcome may be in a snapshot that is being restored
+		return failed(e, protocol.Errorf(protocol.AppUnavailable,
+			"calls with an idempotency key wait for a restore; if none is running, run: cluster messages resume"))
+	case h.awaitsExpiry(e):
+		return h.runBeforeExpiry(e, a)
+	}
+	// The handler's calls of other actors could not be undone, so the room is checked before it runs.
+	if refusal := e.Check([]protocol.Change{{Name: page}}); refusal.Code != protocol.CodeOK {
+		return failed(e, protocol.Errorf(protocol.AppOverloaded, "%s", refusal.Text))
+	}
+	if e.Size.Outcomes >= dedup.MaxOutcomeBytes {
+		return postponed(e) // dispatch has started the move that makes room
+	}
+	if e.Refusal != "" {
+		return failed(e, protocol.Errorf(protocol.AppOverloaded, "%s", e.Refusal))
+	}
+	// Claiming a unique value needs the pre-images. Asking for them after the handler would fail a call that
+	// may have had side effects, and each repeat would get that failure.
+	if d := h.types[e.Key.Type]; d != nil && d.hasUniqueIndex() && !h.hasPreImages(a.activation(e), e) {
+		return waitsForSnapshot(e)
+	}
+	return h.runAndKeep(e, a, page)
+}
+
+// runAndKeep runs the handler of a call with a new idempotency key, and writes its outcome to page.
+func (h *Host) runAndKeep(e *protocol.Execute, a actor, page string) *protocol.Executed {
+	keep := func(x *protocol.Executed, v messages.Verdict) *protocol.Executed {
+		mayPassLater := x.AppCode != 0 && (x.Skipped || v == messages.Transient)
+		if !mayPassLater || x.HasSideEffects { // a repeat must not cause side effects again
+			outcome := dedup.NewOutcome(e, x, h.Now(), h.cfg.Retention)
+			x.Changes = append(x.Changes, protocol.Change{Name: page, Data: outcome})
+		}
+		return x
+	}
+	x := keep(a.Handle(e, nil))
+	if refusal := e.Check(x.Changes); refusal.Code != protocol.CodeOK {
+		// The core would drop the outcome together with the other changes.
+		x = keep(messages.Discarded(e, a, x, refusal))
+	}
+	if len(x.Body) > dedup.MaxKeptOutcomeBytes { // dispatch would notice it only with the next message
+		h.startMovingOutcomes(a.activation(e), e.Key)
+	}
+	return x
+}
+
+func postponed(e *protocol.Execute) *protocol.Executed {
+	x := e.Outcome()
+	x.IsPostponed = true
+	return x
+}

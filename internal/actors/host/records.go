@@ -1,0 +1,255 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/messages"
+)
+
+// This file moves the outcomes for which an actor has no room to records, and reads them there. The
+// actor goes on running other messages meanwhile. The rules are in the comment of package dedup.
+
+const (
+	// maxRecordWrites is the number of records that a member writes at the same time. Many actors may
+	// reach their limit together.
+	maxRecordWrites = 256
+	// recordTimeout is how long a read or a write of a record is retried.
+	recordTimeout = protocol.DefaultTimeout
+	// batchWait is how long a move waits for the slowest records of a batch, before it asks for the next.
+	batchWait = 100 * time.Millisecond
+	// maxLookupAge is how long the result of a read is kept for a call that may have been canceled.
+	maxLookupAge = 10 * time.Minute
+	// Outcomes that were read from records, and that wait for their calls, may take
+	// 1/foundBytesFraction of Limits.QueuedBytes.
+	foundBytesFraction = 4
+)
+
+// records bounds what all actors of a member use for their records.
+type records struct {
+	writes     *semaphore.Weighted
+	foundBytes atomic.Int64
+}
+
+// runRecord runs a request to a key of protocol.OutcomeType.
+func (h *Host) runRecord(e *protocol.Execute) *protocol.Executed {
+	x := e.Outcome()
+	switch e.Method {
+	case protocol.ReadOutcomeMethod:
+		x.Body = dedup.ReadRecord(e.State)
+	case protocol.WriteOutcomeMethod:
+		for _, m := range dedup.ParseMoving(e.Body) {
+			if !messages.MayStep(e, m.Version) || !h.hasPreImages(h.activation(e), e) {
+				return waitsForSnapshot(e)
+			}
+			x.Changes = dedup.WriteRecord(e.State, m, h.Now())
+		}
+	}
+	return x
+}
+
+// runMoveOutcomes runs protocol.MoveOutcomesMethod.
+func (h *Host) runMoveOutcomes(e *protocol.Execute) *protocol.Executed {
+	// An outcome that cannot be removed at this version stays, and is saved again later.
+	saved := slices.DeleteFunc(dedup.ParseMoving(e.Body), func(m dedup.Moving) bool { return !messages.MayStep(e, m.Version) })
+	if len(saved) > 0 && !h.hasPreImages(h.activation(e), e) {
+		return waitsForSnapshot(e)
+	}
+	if all := h.activation(e).lookups; all != nil {
+		for _, m := range saved {
+			all.discard(m.Page) // it may have read the record before the outcome was there
+		}
+	}
+	return dedup.MoveOutcomes(e, saved, h.Now())
+}
+
+// hasPreImages reports whether e's key may take a step without making a snapshot inconsistent. If not, it
+// begins to save the key's pre-images.
+func (h *Host) hasPreImages(a *activation, e *protocol.Execute) (has bool) {
+	if len(e.Delivery.Snapshots) == 0 {
+		return true
+	}
+	h.withEndpoint(a, func(p *endpoint) { has = p.RequirePreImages(e) })
+	return has
+}
+
+func waitsForSnapshot(e *protocol.Execute) *protocol.Executed {
+	return failed(e, protocol.Errorf(protocol.AppRetry, "%s waits for a snapshot or a restore at version %d", e.Key, e.Version))
+}
+
+// startMovingOutcomes moves outcomes of an actor to records until it can keep the rest, unless that is
+// under way. If the activation ends first, the next one starts again.
+func (h *Host) startMovingOutcomes(a *activation, key protocol.Key) {
+	if a.isMovingOutcomes.Swap(true) {
+		return
+	}
+	m := &move{h: h, actor: key, results: make(chan writtenRecord, maxRecordWrites), writing: map[string]bool{}}
+	h.goUnlessClosed(func() {
+		for isDone := false; !isDone && !a.hasEnded.Load() && h.ctx.Err() == nil; {
+			isDone = m.step()
+		}
+		// In this order, so that a call that continues and finds no room starts the next move.
+		a.isMovingOutcomes.Store(false)
+		h.continueCallsOf(key, "")
+	})
+}
+
+// move is the state of the goroutine that moves the outcomes of one actor.
+type move struct {
+	h       *Host
+	actor   protocol.Key
+	writing map[string]bool    // the pages whose records are being written; at most cap(results)
+	results chan writtenRecord // so a send never blocks
+	saved   []dedup.Moving     // committed in their records, and not removed from the actor yet
+}
+
+type writtenRecord struct {
+	saved dedup.Moving
+	err   error
+}
+
+// step has the actor remove the saved outcomes, and writes the next batch. It reports whether the actor
+// can keep the rest.
+func (m *move) step() (isDone bool) {
+	r, err := m.h.ask(m.h.ctx, m.actor, protocol.MoveOutcomesMethod, dedup.AppendMoving(nil, m.saved...))
+	if err != nil {
+		calls.Sleep(m.h.ctx, batchWait)
+		return false
+	}
+	if len(r.Body) == 0 {
+		return true
+	}
+	m.saved = nil
+	m.h.continueCallsOf(m.actor, "")
+	for _, outcome := range dedup.ParseMoving(r.Body) {
+		outcome.Version = r.Version
+		m.startWrite(outcome)
+	}
+	// If all writes fail at once, this still waits, so that the move does not spin.
+	for timeout := time.After(batchWait); len(m.writing) > 0 || len(m.saved) == 0; {
+		select {
+		case w := <-m.results:
+			delete(m.writing, w.saved.Page)
+			if w.err == nil {
+				m.saved = append(m.saved, w.saved)
+			}
+		case <-timeout: // a record that is unavailable must not hold up the others
+			return false
+		}
+	}
+	return false
+}
+
+// startWrite begins to write an outcome to its record, unless that is under way. It waits while the member
+// writes too many records.
+func (m *move) startWrite(outcome dedup.Moving) {
+	h := m.h
+	if m.writing[outcome.Page] || len(m.writing) == cap(m.results) || h.records.writes.Acquire(h.ctx, 1) != nil {
+		return
+	}
+	m.writing[outcome.Page] = true
+	h.wg.Go(func() {
+		defer h.records.writes.Release(1)
+		record := dedup.RecordKey(m.actor, outcome.Page)
+		r, err := h.ask(h.ctx, record, protocol.WriteOutcomeMethod, dedup.AppendMoving(nil, outcome))
+		m.results <- writtenRecord{outcome.Saved(r.Version), err}
+	})
+}
+
+// ask sends a request that may be repeated, and retries it like a query.
+func (h *Host) ask(ctx context.Context, to protocol.Key, method string, body []byte) (protocol.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	q := protocol.Request{Key: to, Method: method, Body: body}
+	return h.cfg.Caller.Do(ctx, calls.Call{Request: q, ReadOnly: true, ForCommit: true})
+}
+
+// continueCallsOf sends protocol.ContinueMethod to an actor. It waits while the engine's inbox is full.
+func (h *Host) continueCallsOf(actor protocol.Key, idempotencyKey string) {
+	q := protocol.Request{Key: actor, Method: protocol.ContinueMethod, IdempotencyKey: idempotencyKey}
+	for {
+		var r protocol.Result
+		err := h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, &r)
+		if err != nil || r.Code == protocol.CodeOK || !calls.Sleep(h.ctx, batchWait) {
+			return
+		}
+	}
+}
+
+// lookups holds the reads of records that the postponed calls of one activation wait for, by the page
+// that the outcome would have in the actor.
+type lookups struct{ byPage sync.Map }
+
+// lookup is one read of a record.
+type lookup struct {
+	found  atomic.Pointer[foundOutcome] // nil until the read has ended
+	cancel context.CancelFunc
+}
+
+type foundOutcome struct {
+	outcome dedup.Outcome // empty if the record has none
+	err     error
+}
+
+var errTooManyFound = errors.New("too many large outcomes wait for their calls")
+
+// discard ends the lookup for a page, if there is one.
+func (all *lookups) discard(page string) {
+	if l, ok := all.byPage.LoadAndDelete(page); ok {
+		l.(*lookup).cancel()
+	}
+}
+
+// takeLookup returns what the record for the call e has. It returns nil if that is not known yet. The
+// record is then read, and the call must be postponed.
+func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string) *foundOutcome {
+	if a.lookups == nil {
+		a.lookups = new(lookups)
+	}
+	all := a.lookups
+	if l, ok := all.byPage.Load(page); ok {
+		found := l.(*lookup).found.Load()
+		// A call that will be postponed again, until there is room for its outcome, needs the lookup again.
+		needsRoom := found != nil && found.err == nil && len(found.outcome) == 0 && e.Size.Outcomes >= dedup.MaxOutcomeBytes
+		if found != nil && !needsRoom {
+			all.discard(page)
+		}
+		return found
+	}
+	ctx, cancel := context.WithTimeout(h.ctx, min(time.Duration(e.Deadline-e.Now), maxLookupAge))
+	l := &lookup{cancel: cancel}
+	all.byPage.Store(page, l)
+	actor, idempotencyKey := e.Key, e.IdempotencyKey
+	h.goUnlessClosed(func() {
+		found := h.readRecord(ctx, dedup.RecordKey(actor, page))
+		l.found.Store(found)
+		context.AfterFunc(ctx, func() { // the call has taken the result, or has timed out
+			all.byPage.CompareAndDelete(page, l)
+			h.records.foundBytes.Add(-int64(len(found.outcome)))
+		})
+		h.continueCallsOf(actor, idempotencyKey)
+	})
+	return nil
+}
+
+// readRecord reads a record, and adds the size of its outcome to foundBytes.
+func (h *Host) readRecord(ctx context.Context, record protocol.Key) *foundOutcome {
+	r, err := h.ask(ctx, record, protocol.ReadOutcomeMethod, nil)
+	switch {
+	case err != nil:
+		return &foundOutcome{err: err}
+	case len(r.Body) > 0 && h.records.foundBytes.Load() > int64(h.cfg.Caller.Limits().QueuedBytes/foundBytesFraction):
+		return &foundOutcome{err: errTooManyFound}
+	}
+	h.records.foundBytes.Add(int64(len(r.Body)))
+	return &foundOutcome{outcome: r.Body}
+}

@@ -1,0 +1,286 @@
+package host
+
+import (
+	"encoding"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/messages"
+)
+
+// BlobBlockBytes is the number of bytes of a Blob that one page stores. Smaller blocks have more
+// per-page overhead (name and stamp). Larger blocks replicate more bytes for a small change.
+const BlobBlockBytes = 4 << 10
+
+// ContainerSummary stands for a Map, List or Blob in the result of ShowState.
+type ContainerSummary struct {
+	Pages int `json:"pages"`
+}
+
+// ShownTypes yields the JSON name and the type of each field in the result of ShowState.
+func (d *Type) ShownTypes(yield func(string, reflect.Type) bool) {
+	for _, f := range d.plan {
+		t := d.State.FieldByIndex(f.index).Type
+		if f.isContainer {
+			t = reflect.TypeFor[ContainerSummary]()
+		}
+		if f.jsonName != "" && !yield(f.jsonName, t) {
+			return
+		}
+	}
+}
+
+// ShowState renders a key's pages as a JSON object: fields with their values, and containers with
+// the number of their pages.
+func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
+	fields, err := d.ShowFields(pages)
+	if err != nil {
+		return nil, err
+	}
+	out := map[string]any{}
+	for _, f := range fields {
+		if f.Container != "" {
+			out[f.Name] = ContainerSummary{len(f.entryNames())}
+			continue
+		}
+		out[f.Name], err = f.Value()
+		if err != nil {
+			return nil, err
+		}
+	}
+	return json.Marshal(out)
+}
+
+// ShownField is a field of a stored state, which can be rendered as JSON. Values that JSON cannot
+// represent are shown as text, unless they may have hidden fields.
+type ShownField struct {
+	Name      string
+	Container string // "map", "list" or "blob"; "" for other fields
+
+	d      *Type
+	field  field
+	layout string // see anyContainer
+	pages  map[string][]byte
+}
+
+// ShowFields returns the fields of the state in pages, in the order of their declaration. The tag
+// json renames or hides a field; its options do not apply.
+func (d *Type) ShowFields(pages map[string][]byte) (fields []ShownField, _ error) {
+	if d.IsNewer(pages) { // the fields may have changed their meaning
+		return nil, protocol.Errorf(protocol.AppNewerSchema, "the state has schema version %s of type %s, and this program "+
+			"knows only schema version %d; ask a member with the later program",
+			pages[schemaPage], d.Name, d.SchemaVersion)
+	}
+	if d.IsOld(pages) {
+		// If Migrate fails, show the old state to help debug it.
+		if converted, err := d.migratedPages(pages); err == nil {
+			pages = converted
+		}
+	}
+	for _, f := range d.plan {
+		if f.jsonName == "" { // hidden by its tag
+			continue
+		}
+		fields = append(fields, d.shownField(f, pages))
+	}
+	return fields, nil
+}
+
+func (d *Type) shownField(f field, pages map[string][]byte) ShownField {
+	x := ShownField{Name: f.jsonName, d: d, field: f, pages: pages}
+	if f.isContainer {
+		x.layout = reflect.New(d.State.FieldByIndex(f.index).Type).Interface().(anyContainer).layout()
+		x.Container, _, _ = strings.Cut(x.layout, " ")
+	}
+	return x
+}
+
+// ReadAll is like Read, but also fails if an entry of a container cannot be decoded. After Read, the
+// use of that entry would panic. The type must not need a migration of its entries.
+func (d *Type) ReadAll(pages map[string][]byte) (any, error) {
+	for _, f := range d.plan {
+		if !f.isContainer || f.elem == nil { // a blob has plain bytes
+			continue
+		}
+		x := d.shownField(f, pages)
+		for _, name := range x.entryNames() {
+			if _, err := x.decodePage(name, f.elem); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return d.Read(pages)
+}
+
+// Value returns the value of a field that is not a container.
+func (f *ShownField) Value() (json.RawMessage, error) {
+	return f.showPage(f.field.name, f.d.State.FieldByIndex(f.field.index).Type)
+}
+
+// Len returns the number of entries of a map or a list, or the bytes of a blob.
+func (f *ShownField) Len() int64 {
+	if f.layout == blobLayout {
+		size, _ := binary.Uvarint(f.pages[f.prefix()])
+		return int64(size)
+	}
+	return int64(len(f.entryNames()))
+}
+
+// ShownEntry is an entry of a container.
+type ShownEntry struct {
+	Page  string          // the name of its page; pass it to Entries to continue
+	Key   string          // a map's key, a list's index, or the offset of a blob's block
+	Value json.RawMessage // a block is a string in base64
+}
+
+// Entries yields the entries of a container in their order, starting after the named page. An
+// entry that cannot be decoded comes with an error, which does not end the iteration.
+func (f *ShownField) Entries(after string) iter.Seq2[ShownEntry, error] {
+	return func(yield func(ShownEntry, error) bool) {
+		names := slices.DeleteFunc(f.entryNames(), func(name string) bool { return name <= after })
+		slices.Sort(names)
+		for _, name := range names {
+			value, err := f.showPage(name, f.field.elem)
+			if !yield(ShownEntry{name, f.showKey(strings.TrimPrefix(name, f.prefix())), value}, err) {
+				return
+			}
+		}
+	}
+}
+
+// HasPage reports whether a page's name is that of an entry of this container, stored or not.
+func (f *ShownField) HasPage(name string) bool { return strings.HasPrefix(name, f.prefix()) }
+
+func (f *ShownField) prefix() string { return f.field.name + "/" }
+
+// entryNames returns the names of the pages that hold a container's entries, unsorted.
+func (f *ShownField) entryNames() (names []string) {
+	prefix := f.prefix()
+	for name := range f.pages {
+		isHeader := name == prefix && f.layout != stringMapLayout
+		if strings.HasPrefix(name, prefix) && !isHeader {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// showKey undoes the encoding with which package actor names the page of an entry.
+func (f *ShownField) showKey(name string) string {
+	// Another length means that the program has changed the type of the keys without a migration.
+	if f.layout == stringMapLayout || len(name) != 8 {
+		return name
+	}
+	n := binary.BigEndian.Uint64([]byte(name))
+	switch f.layout {
+	case intMapLayout:
+		return strconv.FormatInt(int64(n^1<<63), 10)
+	case blobLayout:
+		n *= BlobBlockBytes
+	}
+	return strconv.FormatUint(n, 10)
+}
+
+// showPage renders a page that holds a t, or plain bytes if t is nil.
+func (f *ShownField) showPage(name string, t reflect.Type) (json.RawMessage, error) {
+	if t == nil {
+		return json.Marshal(f.pages[name])
+	}
+	v, err := f.decodePage(name, t)
+	if err != nil {
+		return nil, err
+	}
+	return showValue(v), nil
+}
+
+// decodePage returns a pointer to the t that a page holds.
+func (f *ShownField) decodePage(name string, t reflect.Type) (reflect.Value, error) {
+	v := reflect.New(t)
+	if data, isStored := f.pages[name]; isStored { // a zero value has no page
+		if err := f.d.Codec.Unmarshal(data, v.Interface()); err != nil {
+			return v, fmt.Errorf("type %s: cannot decode page %q of %d bytes: %w", f.d.Name, name, len(data), err)
+		}
+	}
+	return v, nil
+}
+
+// ShowMessage renders the body of a durable message as JSON. It returns nil if this program cannot
+// decode it, and for an internal method.
+func (h *Host) ShowMessage(m *messages.Message) json.RawMessage {
+	d := h.types[m.To.Type]
+	switch {
+	case m.To.Type == kinds.KV && m.Method == kinds.Put && utf8.Valid(m.Body):
+		return showValue(reflect.ValueOf(new(string(m.Body))))
+	case m.To.Type == kinds.Counter:
+		if delta, err := kinds.ParseInt(m.Body); err == nil {
+			return showValue(reflect.ValueOf(&delta))
+		}
+	case d != nil && d.Method(m.Method) != nil:
+		if v := reflect.New(d.Method(m.Method).Message); d.Decode(m.Body, v.Interface()) == nil {
+			return showValue(v)
+		}
+	}
+	return nil
+}
+
+// showValue renders the value that ptr points to.
+func showValue(ptr reflect.Value) json.RawMessage {
+	text, err := MarshalJSON(ptr.Interface())
+	switch {
+	case err == nil:
+	case HasHiddenFields(ptr.Type()): // package fmt would print them
+		text, _ = json.Marshal(fmt.Sprintf("not shown: %v", err))
+	default:
+		text, _ = json.Marshal(fmt.Sprintf("%+v", ptr.Elem().Interface()))
+	}
+	return text
+}
+
+var hiddenFields sync.Map // of reflect.Type to bool
+
+// HasHiddenFields reports whether the stored form of a t may contain more than its JSON does.
+func HasHiddenFields(t reflect.Type) bool {
+	has, ok := hiddenFields.Load(t)
+	if !ok {
+		has = findHiddenField(t, map[reflect.Type]bool{reflect.TypeFor[time.Time](): true})
+		hiddenFields.Store(t, has)
+	}
+	return has.(bool)
+}
+
+func findHiddenField(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return false
+	}
+	seen[t] = true
+	switch reflect.New(t).Interface().(type) {
+	case json.Marshaler, encoding.TextMarshaler:
+		return true
+	}
+	switch t.Kind() {
+	case reflect.Interface:
+		return true
+	case reflect.Map:
+		return findHiddenField(t.Key(), seen) || findHiddenField(t.Elem(), seen)
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return findHiddenField(t.Elem(), seen)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if f.Tag.Get("json") == "-" || findHiddenField(f.Type, seen) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,28 @@
+package host
+
+import (
+	"time"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
+)
+
+// NextToken issues a fencing token: a number above all earlier ones of this key. It is stored if
+// the handler succeeds. See actor.Turn.NextToken.
+func (t *Turn) NextToken() (token uint64) {
+	t.mutateOrReport("NextToken", func() {
+		// The clock keeps tokens rising after a Delete, which removes the stored one.
+		token = max(t.lastToken()+1, uint64(max(time.Now().UnixMicro(), 0)))
+		t.token = token
+		t.deferred = append(t.deferred, func() []protocol.Change { return []protocol.Change{kinds.TokenChange(token)} })
+	})
+	return token
+}
+
+// LastToken returns the last fencing token that this key has issued, or 0.
+func (t *Turn) LastToken() (token uint64) {
+	t.mutateOrReport("LastToken", func() { token = t.lastToken() })
+	return token
+}
+
+func (t *Turn) lastToken() uint64 { return max(t.token, kinds.LastToken(t.i.st.base)) }

@@ -1,0 +1,123 @@
+package messages
+
+import (
+	"fmt"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/due"
+)
+
+// controlBody is a maintenance request to a key: to read its pages for a snapshot, to explain why
+// a message has not run, or to retry or discard messages.
+type controlBody struct {
+	Op      int
+	ID      string
+	Peer    peer
+	Version uint64
+}
+
+const (
+	opReadPages = iota + 1
+	opExplain
+	opRetry
+	opDiscard
+	opDiscardQueue
+)
+
+func (b *controlBody) code(c *coder) {
+	number(c, &b.Op)
+	c.text(&b.ID)
+	b.Peer.code(c)
+	number(c, &b.Version)
+}
+
+func controlRequest(to protocol.Key, b *controlBody) protocol.Request {
+	return protocol.Request{Key: to, Method: protocol.ControlMethod, Body: encode(b)}
+}
+
+// Retry returns the request that sends a dead letter again, with a new ID. It fails with protocol.AppNotFound if
+// the sender has no such dead letter.
+func Retry(sender protocol.Key, id string) protocol.Request {
+	return controlRequest(sender, &controlBody{Op: opRetry, ID: id})
+}
+
+// Discard returns the request that deletes a dead letter. It fails with protocol.AppNotFound if the
+// sender has no such dead letter.
+func Discard(sender protocol.Key, id string) protocol.Request {
+	return controlRequest(sender, &controlBody{Op: opDiscard, ID: id})
+}
+
+// DiscardQueue returns the request that deletes the queued and the delayed messages for a receiver. Some of
+// them may have run, or may still run. It fails with protocol.AppNotFound if there are none.
+func DiscardQueue(sender, receiver protocol.Key) protocol.Request {
+	return controlRequest(sender, &controlBody{Op: opDiscardQueue, Peer: peer{receiver}})
+}
+
+// Explain returns the request that asks a receiver why a message has not run. The answer is a text,
+// which is empty if the receiver has not tried it.
+func Explain(sender, receiver protocol.Key, id string) protocol.Request {
+	return controlRequest(receiver, &controlBody{Op: opExplain, ID: id, Peer: peer{sender}})
+}
+
+var discarded = Outcome{AppCode: protocol.AppUnknown, Text: "an operator has discarded the request; it may have taken effect"}
+
+// control handles a maintenance request to a key. It reads the key's pages for a snapshot,
+// explains why a message has not run, retries a dead letter, or discards messages.
+func control(e *protocol.Execute, env Env) *protocol.Executed {
+	var b controlBody
+	if !decode(e.Body, &b) {
+		return malformed(e)
+	}
+	out := NewOutbox(e, env)
+	switch b.Op {
+	case opReadPages:
+		if e.Version < b.Version { // a read at the snapshot's version fences the owners that do not know of it
+			return fail(e, protocol.AppUnavailable, "the owner of %s does not know version %d yet", e.Key, b.Version)
+		}
+		return answer(e, appendPages(nil, e.State))
+	case opExplain:
+		var c cursor
+		if data, _ := e.State.Data(cursorPage(b.Peer.Key)); !decode(data, &c) || c.Next.ID != b.ID || c.Next.Error == "" {
+			return answer(e, nil)
+		}
+		return answer(e, fmt.Appendf(nil, "attempt %d failed: %s", c.Next.Retries, c.Next.Error))
+	case opRetry, opDiscard:
+		page := protocol.DeadLetterPrefix + b.ID
+		var m Message
+		if data, _ := e.State.Data(page); !decode(data, &m) {
+			return fail(e, protocol.AppNotFound,
+				"%s has no dead letter %q; a message that still waits can be discarded only with its queue",
+				e.Key, b.ID)
+		}
+		out.remove(page)
+		if b.Op == opRetry {
+			m.At = 0
+			m.Error = ""
+			out.Send(m)
+		}
+	case opDiscardQueue:
+		for page := range e.State.Under(queueOf(b.Peer.Key), "") {
+			if m, _ := Parse(page.Name, page.Data); protocol.IsInternal(m.OnFailure) { // a workflow step waits for the outcome
+				out.finish(page.Name, &m, &discarded)
+			} else {
+				out.remove(page.Name)
+			}
+		}
+		for page := range e.State.Under(due.DelayedPrefix, "") {
+			switch m, _ := Parse(page.Name, page.Data); {
+			case m.To != b.Peer.Key:
+			case m.OnFailure != "": // unlike a queued message it cannot have run, so its sender may undo it
+				failure := Outcome{AppCode: protocol.AppInvalid, Text: "an operator has discarded the message"}
+				out.finish(page.Name, &m, &failure)
+			default:
+				out.remove(page.Name)
+			}
+		}
+		if len(out.changes) == 0 {
+			return fail(e, protocol.AppNotFound, "%s has no messages that wait for %s", e.Key, b.Peer.Key)
+		}
+	default:
+		return malformed(e)
+	}
+	return answer(e, nil, out.Take()...)
+}

@@ -1,0 +1,227 @@
+package messages
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/binenc"
+)
+
+// Message is a durable message, as its sender stores it.
+type Message struct {
+	At       due.Wall // when it enters or has entered its queue; of a dead letter: when it failed
+	ID       string   // unique for its sender
+	To       protocol.Key
+	Method   string
+	Body     []byte
+	Metadata string
+	TTL      time.Duration // see protocol.Request
+	// IsExternal is set if the message is sent for somebody outside the program; see protocol.Request.
+	IsExternal bool
+
+	// ReplyTo and OnFailure are methods of the sender, or "". ReplyTo is sent the answer. OnFailure is
+	// sent Body if the message fails. Without OnFailure, it becomes a dead letter.
+	ReplyTo, OnFailure string
+	// Origin is set in a message to ReplyTo or OnFailure. It is the receiver of the original message.
+	Origin protocol.Key
+	// Cause and CauseCode are set in a message to OnFailure. They are the Text and the AppCode of the
+	// original message's Outcome.
+	Cause     string
+	CauseCode uint16
+	// Tag is chosen by the sender, and is copied to the message to ReplyTo or OnFailure. Of the dead letters
+	// with one Tag, a key keeps only the last.
+	Tag   string
+	Error string // of a dead letter: its own error
+}
+
+func (m *Message) code(c *coder) {
+	fixed(c, &m.At)
+	c.text(&m.ID, &m.To.Type, &m.To.Name, &m.Method, &m.Metadata, &m.ReplyTo, &m.OnFailure)
+	c.text(&m.Origin.Type, &m.Origin.Name, &m.Cause, &m.Tag, &m.Error)
+	number(c, &m.CauseCode)
+	number(c, &m.TTL)
+	c.flag(&m.IsExternal)
+	c.bytes(&m.Body)
+}
+
+// Outcome is the answer or error with which a receiver has handled a durable message. It is
+// reported back to the sender.
+type Outcome struct {
+	ID      string // of the message
+	AppCode uint16 // as in protocol.Result; 0 means success
+	Text    string
+	Body    []byte
+}
+
+func (o *Outcome) code(c *coder) {
+	c.text(&o.ID, &o.Text)
+	number(c, &o.AppCode)
+	c.bytes(&o.Body)
+}
+
+// cursor is a receiver's stored progress through the messages of one sender. It is committed with
+// the effect of each message, so that none takes effect twice.
+type cursor struct {
+	From     protocol.Key
+	Last     string    // ID of the last message that has run or failed; "" if there is none
+	Outcomes []Outcome // those of the last batch that the sender needs
+	Next     Attempts  // of the message after Last, if it was tried
+}
+
+func (x *cursor) code(c *coder) {
+	c.text(&x.From.Type, &x.From.Name, &x.Last)
+	repeated(c, &x.Outcomes, maxBatchMessages)
+	x.Next.code(c)
+}
+
+const (
+	queuePrefix  = protocol.PendingPrefix + "out/"
+	cursorPrefix = protocol.PendingPrefix + "in/"
+)
+
+// hash returns 128 bits of the SHA-256 of parts, in 22 characters.
+func hash(parts ...string) string {
+	var b []byte
+	for _, p := range parts {
+		b = binenc.Append(b, p)
+	}
+	sum := sha256.Sum256(b)
+	return base64.RawURLEncoding.EncodeToString(sum[:16])
+}
+
+func queueOf(to protocol.Key) string      { return queuePrefix + hash(to.Type, to.Name) + "/" }
+func cursorPage(from protocol.Key) string { return cursorPrefix + hash(from.Type, from.Name) }
+
+func queuePage(queue string, position uint64) string { return fmt.Sprintf("%s%012x", queue, position) }
+
+// splitQueuePage splits the page name of a queued message into the prefix of its queue and its
+// position in that queue.
+func splitQueuePage(page string) (queue string, position uint64) {
+	i := strings.LastIndexByte(page, '/') + 1
+	position, _ = strconv.ParseUint(page[i:], 16, 64)
+	return page[:i], position
+}
+
+// Status tells whether a stored durable message is queued, delayed or a dead letter.
+type Status string
+
+// The states of a stored durable message: waiting for its receiver, waiting for its time, or
+// failed permanently.
+const (
+	Queued  Status = "waiting"
+	Delayed Status = "delayed"
+	Dead    Status = "dead"
+)
+
+// Parse decodes the durable message in a page of its sender, and tells whether it is queued,
+// delayed or a dead letter. The Status is "" if the page holds no message.
+func Parse(page string, data []byte) (m Message, s Status) {
+	switch {
+	case strings.HasPrefix(page, queuePrefix):
+		s = Queued
+	case strings.HasPrefix(page, due.DelayedPrefix):
+		s = Delayed
+	case strings.HasPrefix(page, protocol.DeadLetterPrefix):
+		s = Dead
+	}
+	if s == "" || !decode(data, &m) {
+		return Message{}, ""
+	}
+	return m, s
+}
+
+// coder encodes or decodes fields, so that each format is written down once. A format is the sequence of
+// its fields as in package binenc. Trailing bytes are an error.
+type coder struct {
+	decodes bool
+	in      binenc.Reader
+	out     []byte
+}
+
+type format interface{ code(*coder) }
+
+func encode(v format) []byte {
+	c := coder{out: make([]byte, 0, 128)}
+	v.code(&c)
+	return c.out
+}
+
+// decode decodes data into v, and reports whether data is well-formed. The byte slices of v refer
+// to data afterwards.
+func decode(data []byte, v format) bool {
+	c := coder{decodes: true, in: binenc.NewReader(data)}
+	v.code(&c)
+	return c.in.Whole()
+}
+
+func number[T ~uint16 | ~uint64 | ~int | ~int64](c *coder, v *T) {
+	if c.decodes {
+		*v = T(c.in.Number())
+	} else {
+		c.out = binenc.AppendNumber(c.out, uint64(*v))
+	}
+}
+
+func (c *coder) flag(v *bool) {
+	n := 0
+	if *v {
+		n = 1
+	}
+	number(c, &n)
+	if c.decodes {
+		*v = n == 1
+	}
+}
+
+// fixed encodes or decodes a number as 8 big-endian bytes, for times and for fields whose size
+// must not change.
+func fixed[T ~uint64 | ~int](c *coder, v *T) {
+	if c.decodes {
+		*v = T(due.WallIn(c.in.Take(8)))
+	} else {
+		c.out = due.Wall(*v).Append(c.out)
+	}
+}
+
+func (c *coder) text(all ...*string) {
+	for _, v := range all {
+		if c.decodes {
+			*v = c.in.Text()
+		} else {
+			c.out = binenc.Append(c.out, *v)
+		}
+	}
+}
+
+func (c *coder) bytes(v *[]byte) {
+	if c.decodes {
+		*v = c.in.Bytes()
+	} else {
+		c.out = binenc.Append(c.out, *v)
+	}
+}
+
+// repeated encodes or decodes a list. Decoding fails at once if it has more than maximum items, because
+// an item takes more memory than its encoding.
+func repeated[T any, P interface {
+	*T
+	format
+}](c *coder, all *[]T, maximum int) {
+	n := len(*all)
+	number(c, &n)
+	if c.decodes && uint(n) > uint(maximum) {
+		c.in.Fail()
+	}
+	for i := 0; i < n && !c.in.Bad(); i++ {
+		if c.decodes {
+			*all = append(*all, *new(T))
+		}
+		P(&(*all)[i]).code(c)
+	}
+}

@@ -1,0 +1,186 @@
+package messages
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/due"
+)
+
+// Reminder is the stored form of a reminder: a message that a key has scheduled for itself, once
+// or repeatedly. It has a page under due.ReminderPrefix and is not queued, so it can be replaced
+// or stopped until it runs. It is retried like any other message.
+type Reminder struct {
+	Planned    due.Wall
+	Every      time.Duration // 0 unless it repeats at an interval
+	Cron, Zone string        // "" unless it repeats by a cron expression
+	Method     string
+	Body       []byte
+	attempts   Attempts
+}
+
+func (r *Reminder) code(c *coder) {
+	dueAt := max(r.Planned, r.attempts.RetryAt)
+	fixed(c, &dueAt)
+	fixed(c, &r.Planned)
+	number(c, &r.Every)
+	c.text(&r.Cron, &r.Zone, &r.Method)
+	c.bytes(&r.Body)
+	r.attempts.code(c)
+}
+
+// Change returns the page change that stores the reminder under the given name, replacing any
+// other with that name.
+func (r *Reminder) Change(name string) protocol.Change {
+	return protocol.Change{Name: due.ReminderPrefix + name, Data: encode(r)}
+}
+
+// HasBegun reports whether the activation that runs e has begun an attempt to run the reminder.
+func (r *Reminder) HasBegun(e *protocol.Execute) bool { return r.attempts.hasBegun(e) }
+
+// ParseReminder decodes the page of a reminder, and reports whether it is well-formed.
+func ParseReminder(data []byte) (r Reminder, ok bool) {
+	ok = decode(data, &r)
+	return r, ok
+}
+
+// message returns the named reminder as a message to its own key, for listings and dead letters.
+// Its Error is that of the last attempt.
+func (r *Reminder) message(key protocol.Key, name string) Message {
+	return Message{At: r.Planned, ID: "reminder:" + name, To: key, Method: r.Method, Body: r.Body, Error: r.attempts.Error}
+}
+
+// ReminderIn decodes the reminder in a page of a key, and returns it as the message that the key
+// will get. ok is false if the page holds no reminder.
+func ReminderIn(key protocol.Key, page string, data []byte) (m Message, ok bool) {
+	name, ok := strings.CutPrefix(page, due.ReminderPrefix)
+	var r Reminder
+	if !ok || !decode(data, &r) {
+		return m, false
+	}
+	return r.message(key, name), true
+}
+
+// Schedule returns the next time of a reminder after now, or 0 if there is none.
+type Schedule func(r *Reminder, now due.Wall) due.Wall
+
+// RunDue does the scheduled work of a key that has been woken. It queues the delayed messages that
+// are due and removes old dead letters, or else runs one due reminder. The core wakes the key
+// again if more is due.
+func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
+	out := NewOutbox(e, env)
+	out.releaseDelayed()
+	out.expireDeadLetters()
+	if len(out.changes) > 0 {
+		return answer(e, nil, out.Take()...)
+	}
+	isExpired := due.IsExpired(e.State, func() due.Wall { return env.Now })
+	first := firstDue(e.State, env.Now)
+	if isExpired {
+		first = firstBeforeExpiry(e.State)
+	}
+	if first == nil {
+		return answer(e, nil)
+	}
+	r, ok := ParseReminder(first.Data)
+	if !ok {
+		return malformed(e)
+	}
+	name, x, verdict := first.Name[len(due.ReminderPrefix):], (*protocol.Executed)(nil), Final
+	if r.attempts.hasBegun(e) {
+		env.Stats.lateness.note(r.Planned, env.Now)
+		x, verdict = attempt(e, env.Actor, protocol.Request{Key: e.Key, Method: r.Method, Body: slices.Clone(r.Body)}, nil, 0)
+	} else if x = r.attempts.begin(e, env.Process, r.Method); x == nil {
+		return answer(e, nil, r.Change(name))
+	}
+	again := r.attempts.end(x, verdict, env.Now)
+	if isExpired && r.attempts.Retries >= MaxAttempts { // more retries would block all calls of the key
+		again = false
+	}
+	env.Stats.noteAttempt(x.AppCode, again)
+	if !again {
+		if x.AppCode != 0 {
+			out.keepFailedReminder(r.message(e.Key, name), x.Text)
+		}
+		r.Planned = next(&r, env.Now)
+		r.attempts = Attempts{}
+		if r.Planned == 0 && r.Cron != "" { // for example, only the member that set it knows the zone
+			out.keepFailedReminder(r.message(e.Key, name),
+				fmt.Sprintf("the schedule %q has no next time in the zone %q; set it again", r.Cron, r.Zone))
+		}
+	}
+	if again && e.Check([]protocol.Change{r.Change(name)}).Code != protocol.CodeOK { // the key or a disk is full
+		r.attempts.Error = ""
+	}
+	if r.Planned == 0 {
+		out.remove(first.Name)
+	} else {
+		out.put(first.Name, &r)
+	}
+	x.Changes = append(out.Take(), x.Changes...) // the handler may have replaced the reminder
+	return x
+}
+
+// DelaysExpiry reports whether an expired key has a reminder that was due by the time of its
+// expiry. The runner must then call RunDue before it deletes the key, and let no other message see
+// it.
+func DelaysExpiry(state protocol.Pages) bool { return firstBeforeExpiry(state) != nil }
+
+// Expire is like due.Expire, but keeps the reminders that will now never run as dead letters.
+// Remind cannot refuse them, because later writes may move the expiry. Reminders that repeat, and
+// those of internal methods, are meant to end with their key.
+func Expire(e *protocol.Execute, env Env) *protocol.Executed {
+	out := NewOutbox(e, env)
+	for p := range e.State.Under(due.ReminderPrefix, "") {
+		r, ok := ParseReminder(p.Data)
+		repeats := r.Every > 0 || r.Cron != ""
+		if ok && !repeats && !protocol.IsInternal(r.Method) {
+			name := p.Name[len(due.ReminderPrefix):]
+			out.keepFailedReminder(r.message(e.Key, name), "its key has expired before it was due")
+		}
+	}
+	x := due.Expire(e)
+	changes := slices.Concat(x.Changes, out.Take())
+	if e.Check(changes).Code == protocol.CodeOK { // otherwise a full key could never expire
+		x.Changes = changes
+	}
+	return x
+}
+
+// firstDue returns the page of the reminder that has been due for the longest time, or nil.
+func firstDue(state protocol.Pages, now due.Wall) (first *protocol.Page) {
+	for p := range state.Under(due.ReminderPrefix, "") {
+		if at := due.WallIn(p.Data); at <= now && (first == nil || at < due.WallIn(first.Data)) {
+			first = p
+		}
+	}
+	return first
+}
+
+// firstBeforeExpiry returns the page of the earliest reminder that is planned no later than the
+// key's expiry, or nil. It ignores the pauses between attempts, because callers wait for the key.
+func firstBeforeExpiry(state protocol.Pages) (first *protocol.Page) {
+	before := due.ExpiryOf(state).At + 1
+	for p := range state.Under(due.ReminderPrefix, "") {
+		if r, ok := ParseReminder(p.Data); ok && r.Planned < before {
+			first = p
+			before = r.Planned
+		}
+	}
+	return first
+}
+
+// keepFailedReminder stores the message of a reminder as a dead letter. It replaces that of an
+// earlier tick, but not that of another message which had the same reminder name.
+func (o *Outbox) keepFailedReminder(m Message, why string) {
+	var old Message
+	data, _ := o.e.State.Data(protocol.DeadLetterPrefix + m.ID)
+	if decode(data, &old) && (old.Method != m.Method || !bytes.Equal(old.Body, m.Body)) {
+		m.ID += ":" + hash(m.Method, string(m.Body))
+	}
+	o.keepDeadLetter(m, why)
+}
