@@ -6,7 +6,7 @@
 // has just moved, the receiving member forwards the message, and the client fetches the newer
 // placement. If the owner is unreachable, the client sends through another member.
 //
-// A write carries an idempotency key. If its answer is lost because a connection or a member
+// A write carries a request ID. If its answer is lost because a connection or a member
 // failed, the client retries it, and it still takes effect only once. Errors have the classes of
 // package rpc, as on a member.
 //

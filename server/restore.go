@@ -15,6 +15,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/dedup"
 	"chainmail/internal/plural"
 	"chainmail/internal/snapshot"
 	"chainmail/server/api"
@@ -121,7 +122,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	cl.FailFast = false // from now on, wait for members that restart
 	missing := map[string]bool{}
 	want := func(k snapshot.Key) bool {
-		if len(args) > 1 && k.Type != args[1] || len(args) > 2 && k.Key != args[2] {
+		if !isSelected(k, args[1:]) {
 			return false
 		}
 		to := protocol.PinnedTo(protocol.Key{Type: k.Type, Name: k.Key})
@@ -167,6 +168,20 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		c.warnOfUniqueIndexes(ctx, cl, args[1:])
 	}
 	return out, nil
+}
+
+// isSelected reports whether the arguments [TYPE [KEY]] select a saved key. They also select the records with
+// the outcomes of those actors, without which a repeated call would run again.
+func isSelected(k snapshot.Key, only []string) bool {
+	if len(only) == 0 {
+		return true
+	}
+	actor := protocol.Key{Type: only[0]}
+	if len(only) > 1 {
+		actor.Name = only[1]
+	}
+	isRecord := k.Type == admin.OutcomeRecords && strings.HasPrefix(k.Key, dedup.RecordPrefix(actor))
+	return isRecord || k.Type == actor.Type && (len(only) == 1 || k.Key == actor.Name)
 }
 
 // warnOfUniqueIndexes says what a restore means for unique indexes, if the restored types have any.

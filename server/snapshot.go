@@ -17,6 +17,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/actors/dedup"
 	"chainmail/internal/disk"
 	"chainmail/internal/snapshot"
 	"chainmail/server/api"
@@ -32,6 +33,8 @@ type content struct {
 	File string `json:"file"`
 	snapshot.Head
 	Types []typeContent `json:"types"`
+
+	needsRecords bool // some key has moved outcomes of idempotency keys to records
 }
 
 type typeContent struct {
@@ -46,6 +49,7 @@ func (x *content) add(k snapshot.Key) {
 	if !found {
 		x.Types = slices.Insert(x.Types, i, typeContent{Type: k.Type})
 	}
+	x.needsRecords = x.needsRecords || k.Pages[dedup.MovedPage] != nil
 	x.Types[i].Keys++
 	x.Types[i].Bytes += snapshot.Size(k)
 }
@@ -185,7 +189,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 		return fail(exitNoLeader, "set --http-addr to members of the cluster",
 			"nothing was saved, because the asked member knows no cluster")
 	}
-	types, err := clusterTypes(p.Replicas, only...)
+	types, err := clusterTypes(p.Replicas, slices.DeleteFunc(slices.Clone(only), isRecordType)...)
 	if err != nil {
 		return err
 	}
@@ -206,8 +210,17 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 		head.Members = append(head.Members, m.ID)
 	}
 	s.content.Head = head
-	return s.saveKeys(ctx, f, head)
+	if err := s.saveKeys(ctx, f, head); err != nil {
+		return err
+	}
+	if s.content.needsRecords && !slices.ContainsFunc(types, isRecordType) {
+		s.say("warning: some outcomes of idempotency keys are not saved, so those calls would run again after a restore; "+
+			"add --type %s", admin.OutcomeRecords)
+	}
+	return nil
 }
+
+func isRecordType(typ string) bool { return typ == admin.OutcomeRecords }
 
 // begin tells the cluster that a snapshot starts, so that the saved keys agree on durable
 // messages. Without a leader it only warns, because such a snapshot is still better than none.

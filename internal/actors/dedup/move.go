@@ -10,9 +10,9 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// movedPage tells until when records may have outcomes of the actor. Its data is the lifetime of the
+// MovedPage tells until when records may have outcomes of the actor. Its data is the lifetime of the
 // moved outcome that expires last, so it is removed like an outcome. No hash begins with a dot.
-const movedPage = protocol.OutcomePrefix + ".moved"
+const MovedPage = protocol.OutcomePrefix + ".moved"
 
 // recordPage is the state of a record: an Outcome.
 const recordPage = "outcome"
@@ -26,14 +26,22 @@ const (
 // MayHaveRecords reports whether an actor has moved outcomes that have not expired. If it has no page for
 // an idempotency key, it must then read that key's record before it runs the call.
 func MayHaveRecords(state protocol.Pages, now due.Wall) bool {
-	data, _ := state.Data(movedPage)
+	data, _ := state.Data(MovedPage)
 	return now < Outcome(data).ExpiresAt()
 }
 
 // RecordKey returns the key of the record for an outcome page of an actor.
 func RecordKey(actor protocol.Key, page string) protocol.Key {
-	name := binenc.Append(binenc.Append(binenc.Append(nil, actor.Type), actor.Name), page)
-	return protocol.Key{Type: protocol.OutcomeType, Name: hashName(name)}
+	return protocol.Key{Type: protocol.OutcomeType, Name: RecordPrefix(actor) + page[len(protocol.OutcomePrefix):]}
+}
+
+// RecordPrefix returns the beginning of the names of an actor's records, or of those of its whole type if
+// it has no name.
+func RecordPrefix(actor protocol.Key) string {
+	if actor.Name == "" {
+		return actor.Type + "/"
+	}
+	return actor.Type + "/" + hashName([]byte(actor.Name))
 }
 
 // Moving is an outcome on its way to its record. The actor and the record each answer with their
@@ -80,7 +88,7 @@ func MoveOutcomes(e *protocol.Execute, saved []Moving, now due.Wall) *protocol.E
 	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
 	size := int(e.Size.Outcomes)
 	isRemoved := map[string]bool{}
-	last, _ := e.State.Data(movedPage)
+	last, _ := e.State.Data(MovedPage)
 	for _, m := range saved {
 		data, _ := e.State.Data(m.Page)
 		if len(data) == 0 || !bytes.HasPrefix(data, m.Outcome) {
@@ -94,7 +102,7 @@ func MoveOutcomes(e *protocol.Execute, saved []Moving, now due.Wall) *protocol.E
 		}
 	}
 	if len(x.Changes) > 0 {
-		x.Changes = append(x.Changes, protocol.Change{Name: movedPage, Data: last})
+		x.Changes = append(x.Changes, protocol.Change{Name: MovedPage, Data: last})
 	}
 	if size > MaxKeptOutcomeBytes {
 		x.Body = nextBatch(e, isRemoved, now)
@@ -107,7 +115,7 @@ func MoveOutcomes(e *protocol.Execute, saved []Moving, now due.Wall) *protocol.E
 // unavailable do not hold up the others.
 func nextBatch(e *protocol.Execute, isRemoved map[string]bool, now due.Wall) (body []byte) {
 	pages := slices.Collect(e.State.Under(protocol.OutcomePrefix, ""))
-	pages = slices.DeleteFunc(pages, func(p *protocol.Page) bool { return p.Name == movedPage || isRemoved[p.Name] })
+	pages = slices.DeleteFunc(pages, func(p *protocol.Page) bool { return p.Name == MovedPage || isRemoved[p.Name] })
 	const largePrime = 1_000_003
 	for i := 0; i < min(len(pages), maxMovedOutcomes) && len(body) < maxMovedBytes; i++ {
 		p := pages[(e.Seq*largePrime+uint64(i))%uint64(len(pages))]
