@@ -2,6 +2,24 @@
 // inputs and the time to the cores and carries out their effects in order. Effects that depend on a
 // write wait until the write is durable.
 //
+// This directory has replication, handoff and storage. It knows keys and pages, but no actors: those
+// are in internal/actors, behind the interface Runner. README.md follows a key through a change of
+// members. Begin there, or with core/doc.go.
+//
+//	protocol/   keys, stamps, pages, and the messages between members
+//	core/       the protocol as a pure state machine; its files handoff_*.go move copies
+//	wire/       the encoding of messages
+//	store/      copies and their indexes, in Pebble, PostgreSQL or memory
+//
+// The files of this package run the cores:
+//
+//	engine.go, calls.go               the API: inputs from other members, and calls
+//	worker.go, loop.go, inbox.go      the goroutines that step the cores, and their queues
+//	transfers.go, throttle.go         the share of their time that the handoff gets
+//	outbox.go, reporter.go            messages to other members, and reports to Raft
+//	committer.go, loader.go           writes to the store, and reads from it
+//	assignments.go                    the rings of a placement, computed once for all cores
+//
 // Each core belongs to a worker. Only the goroutine that holds worker.lock steps the cores of a
 // worker. Usually that is the worker's loop, which processes all queued inputs as a batch. As a
 // fast path, a caller or a connection's reader steps the core inline if the worker is idle and its

@@ -11,5 +11,12 @@
 // at most one in. The members that stay keep their order. [Ring.Replicas] states the replica rule
 // and why this holds.
 //
+// Begin with ring.go, and then read chain.go:
+//
+//	hash.go, range.go     the token of a key or a member, and ranges of tokens
+//	ring.go, table.go     the replica set of a token
+//	layout.go             a ring together with the replicas that are kept outside it
+//	chain.go, diff.go     the steps between two member sets, and the ranges that each one moves
+//
 // This package may change with every version.
 package ring

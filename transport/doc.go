@@ -1,5 +1,14 @@
 // Package transport carries messages between members, and requests from clients. Each member
-// listens on one TCP port. This comment specifies the wire protocol.
+// listens on one TCP port. This comment is a map of the files, and then specifies the wire protocol.
+//
+// Begin with transport.go, which has the API, and then read pipe.go:
+//
+//	frames      frame.go, pipe.go, direct.go, stall.go: one-way frames to a member, in lanes
+//	requests    control.go, answer.go, budget.go: requests and their answers
+//	others      heartbeat.go, stream.go: heartbeats, and byte streams for Raft
+//	handshake   handshake.go, hello.go, key.go, tls.go: who may connect
+//	failures    errors.go, refusal.go, conflict.go, wrongport.go: what an operator is told
+//	sockets     conns.go, limits.go, socket_*.go, raw_*.go, wakeup.go, stats.go
 //
 // # Connections
 //

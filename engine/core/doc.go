@@ -4,35 +4,46 @@
 // interface. So the simulator drives exactly the code that runs in production.
 //
 // A member has one Core for each shard of the keys, see protocol.Shards. Its Cores may be stepped
-// concurrently. The little state that they share (some counters, and the limit on concurrent
-// pulls) is synchronized internally.
+// concurrently. The little state that they share (some counters, and the rate limit
+// of transfers) is synchronized internally.
 //
 // A Core consists of roles. Each role is a type with its own state, and with a named field for
 // each other role that it uses. It calls only roles that come before it in this list:
 //
-//	env          env.go                  configuration, time, effects and timers
-//	cluster      placing.go              placements, connections, and each key's replica sets
-//	             request.go              background requests in flight, and the size of transfers
-//	copies       copies.go, sums.go      what this member stores and has promised, and their sums
-//	parked       parked.go               messages that wait for a newer placement
-//	handover     handover.go             offers copies to the members that should hold them
-//	receiver     receiver.go, bulk.go    pulls copies from other members
-//	source       source.go               answers members that pull
-//	callers      callers.go              tracks local calls until they are answered
-//	mailboxes    mailbox.go, wait.go     limits and deadlines of the messages that activations hold
-//	admission    admission.go            limits the calls while the member is overloaded
-//	proposer     proposer.go             sends the requests of activations to their replicas
-//	readLeases   lease.go                decides which activations may answer reads alone
-//	owner        owner.go, round.go      activations of the keys that this member owns
-//	             probe.go                read-only activations, which answer queries without a write
-//	             inflight.go             limits the bytes of large states that are in use at once
-//	replica      replica.go              answers owners that ask it to promise, accept or confirm
-//	router       route.go, relay.go      routes messages to the owners of their keys
-//	expiry       expiry.go               deletes expired keys without an activation
-//	sweep        sweep.go, compare.go    starts activations; repairs, hands over and drops copies
-//	tombstoneGC  tombstones.go           removes the tombstones of deleted keys
-//	scrub        scrub.go                looks for corrupt pages
-//	Core         core.go, receive.go     dispatches inputs, messages and timers to roles
+//	env          env.go                       configuration, time, effects and timers
+//	cluster      placing.go, placement.go     placements, connections, and each key's replica sets
+//	copies       copies.go, cache.go          what this member stores and has promised
+//	parked       parked.go                    messages that wait for a newer placement
+//	handover     handoff_offer.go             offers copies to the members that should hold them
+//	receiver     handoff_pull.go              pulls copies from other members
+//	source       handoff_source.go            answers members that pull
+//	callers      callers.go                   tracks local calls until they are answered
+//	mailboxes    mailbox.go, wait.go          limits and deadlines of the messages that activations hold
+//	admission    admission.go                 limits the calls while the member is overloaded
+//	proposer     proposer.go                  sends the requests of activations to their replicas
+//	readLeases   lease.go                     decides which activations may answer reads alone
+//	owner        owner.go, execute.go         activations of the keys that this member owns
+//	             round.go                     their commits
+//	             probe.go                     read-only activations, which answer queries without a write
+//	             inflight.go                  limits the bytes of large states that are in use at once
+//	replica      replica.go                   answers owners that ask it to promise, accept or confirm
+//	router       route.go, relay.go           routes messages to the owners of their keys
+//	expiry       expiry.go                    deletes expired keys without an activation
+//	sweep        handoff_sweep.go             starts activations; repairs, hands over and drops copies
+//	tombstoneGC  tombstones.go                removes the tombstones of deleted keys
+//	scrub        scrub.go                     looks for corrupt pages
+//	Core         core.go, receive.go          dispatches inputs, messages and timers to roles
+//
+// To follow a write, begin with route.go, and go on to execute.go, round.go and replica.go. The files
+// handoff_*.go move copies between members. Begin with pull, and then read sweep:
+//
+//	pull, session, filled       which ranges a member needs, and when it has them
+//	bulk, bulkbatch             the first copy of a range, from any one replica
+//	digests, fetch, source      the comparison with a read quorum, and what has changed since
+//	sweep, compare, expedite    finds the copies that other members lack, or that are no longer needed
+//	offer, offerstream          pushes those copies
+//	sums, assignment, arcs      range digests of the local copies; the ranges and replica sets of a member
+//	request, ratelimit          requests in flight, and the limit on their bytes
 //
 // docs/protocol.md specifies the protocol. The caller must:
 //   - carry out effects in order
