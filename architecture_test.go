@@ -54,6 +54,7 @@ var layers = []layer{
 		why: "internal/member connects it to the transport and a store, and Raft is never in the path of a call"},
 	{packages: "coordinator/membership", without: "engine net " + raftAndStores, why: "the state of the Raft log is pure"},
 	{packages: "coordinator/msgpack"},
+	{packages: "coordinator/internal/raftstore"},
 	{packages: "coordinator", without: "engine transport", why: "internal/member connects them"},
 
 	// Actors.

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/admin"
+	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/test/testenv"
 )
@@ -298,7 +299,7 @@ func TestRestart(t *testing.T) {
 		}
 		a.close()
 
-		for _, name := range []string{raftFile, "snapshots"} {
+		for _, name := range []string{raftstore.File, "snapshots"} {
 			if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 				t.Fatal(err)
 			}

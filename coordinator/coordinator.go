@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/dns"
 )
@@ -58,7 +59,7 @@ type local struct {
 	process string                             // random process ID, to detect two processes with the same member ID
 	self    atomic.Pointer[membership.Process] // as last passed to Register; never nil
 	fsm     *fsm
-	stores  *stores
+	stores  *raftstore.Stores
 	raft    *raft.Raft
 	opened  chan struct{} // closed when raft is set
 	ctx     context.Context
@@ -104,7 +105,7 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	l.self.Store(&membership.Process{ID: cfg.Self.ID, Incarnation: cfg.Self.Incarnation, Start: cfg.Self.Start})
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	var err error
-	l.stores, err = openStores(cfg.DataDir, cfg.Self.ID, l.log, cfg.Watch, cfg.SkipEntries)
+	l.stores, err = raftstore.Open(cfg.DataDir, cfg.Self.ID, l.log, cfg.Watch, cfg.SkipEntries)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +119,7 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 			l.netTransport.Close()
 		}
 		close(l.ended)
-		l.stores.close.Close()
+		l.stores.Close()
 		return nil, err
 	}
 	d := &discovery{local: l, lookups: dns.NewCache(lookup)}
@@ -177,7 +178,7 @@ func (c *Coordinator) Close() error {
 	c.health.close()
 	c.wg.Wait()
 	c.lookups.Close()
-	if err := c.stores.close.Close(); c.closeErr == nil {
+	if err := c.stores.Close(); c.closeErr == nil {
 		c.closeErr = err
 	}
 	return c.closeErr
@@ -316,7 +317,7 @@ func (c *local) Status() Status {
 		LastIndex: c.raft.LastIndex(), Applied: c.raft.AppliedIndex(), Term: c.raft.CurrentTerm(),
 		HasState: c.raft.LastIndex() > 0, HasRing: len(p.Base) > 0,
 		Version: p.Version, Revision: p.Revision, Recovered: p.Recovered,
-		Skipped: c.stores.log.skipped.Load(), Refused: c.refused.Load(), Empty: !c.gate.isOpen(),
+		Skipped: c.stores.Log.Skipped(), Refused: c.refused.Load(), Empty: !c.gate.isOpen(),
 	}
 	self := c.self.Load()
 	s.Incarnation = self.Incarnation

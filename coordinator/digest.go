@@ -270,12 +270,12 @@ func (c *comparison) stopWhenBroken() {
 	for {
 		select {
 		case <-tick.C:
-			err := c.stores.link.Check()
+			err := c.stores.Link.Check()
 			if err == nil {
 				continue
 			}
 			c.fail(c.unwritable(err))
-		case err := <-c.stores.broken:
+		case err := <-c.stores.Broken:
 			c.fail(c.unwritable(err))
 		case err := <-c.fsm.versionErr:
 			c.fail(c.unsupported(err))

@@ -12,6 +12,37 @@
 //
 // Reads and writes of actors never pass through this package.
 //
+// Begin with coordinator.go, and then read lead.go. The state machine is in membership/.
+//
+//	Raft and its workarounds
+//	  raft.go, fsm.go, propose.go     start Raft, apply its entries, and propose commands
+//	  internal/raftstore/, msgpack/   the log on disk, and the encoding of entries
+//	  rpcfilter.go, authorize.go,     keep out RPCs that would crash Raft or undo a vote
+//	  validate.go, gate.go
+//	  election.go, redial.go,         quick elections, and peers that are down or have moved
+//	  addresses.go, noleader.go
+//	  digest.go                       detects members whose placements differ
+//	  requests.go, permissions.go,    requests between members, and who may make them
+//	  ratelimit.go, proof.go
+//	Forming and joining
+//	  seeds.go, discovery.go          find the other members
+//	  bootstrap.go, founders.go,      form a cluster, or join one
+//	  reservation.go
+//	  identity.go, claim.go,          decide whether a process may run as its member
+//	  verdict.go, register.go
+//	The leader's duties
+//	  lead.go, reports.go             advance the steps of a change
+//	  health.go, heal.go              mark members down, remove dead ones, and put them back
+//	  votes.go, zones.go, servers.go  choose the voters
+//	  depart.go, archive.go           let a member leave
+//	Operators' requests
+//	  submit.go, setting.go           changes of members and of settings
+//	  plan.go, estimate.go,           what a change would do, and how long it would take
+//	  duration.go, observe.go
+//	Recovery
+//	  loss.go                         declares the copies of members lost
+//	  recover.go, minversion.go       makes a new Raft log after a majority of the voters is lost
+//
 // Applications submit changes through chainmail.Coordinator, which is the stable part of this API.
 //
 // This package may change with every version.

@@ -222,12 +222,12 @@ func (d *deposed) depose(rate int64) (old *member, written bool) {
 	d.eventually("the old leader has heard of the new one", func() bool { return old.raft.CurrentTerm() > was })
 	term := old.raft.CurrentTerm()
 	err := old.raft.Apply(entry(d.t, rate).Data, 0).Error()
-	last, lerr := old.stores.log.LastIndex()
+	last, lerr := old.stores.Log.LastIndex()
 	if err == nil || lerr != nil {
 		d.t.Fatalf("a leader that cannot reach anybody has committed (%v), or its log cannot be read: %v", err, lerr)
 	}
 	var l raft.Log
-	written = old.stores.log.GetLog(last, &l) == nil && l.Term == term && l.Type == raft.LogCommand
+	written = old.stores.Log.GetLog(last, &l) == nil && l.Term == term && l.Type == raft.LogCommand
 	return old, written
 }
 

@@ -41,7 +41,7 @@ func newFSM(supports admin.Versions) *fsm {
 }
 
 // Apply applies one committed entry. It never sees entries that no version can decode, because
-// sanitizingStore turns them into no-ops.
+// raftstore.SanitizingStore turns them into no-ops.
 func (f *fsm) Apply(l *raft.Log) any {
 	if f.isTooOld.Load() { // an earlier entry was not applied, so this one would give a wrong result
 		return membership.Result{Code: membership.CodeVersion}

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/admin"
+	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
 	"chainmail/coordinator/msgpack"
 	"chainmail/internal/upgrade"
@@ -37,7 +38,7 @@ func (h hostile) header() raft.RPCHeader {
 func (h hostile) after(m *member, e *raft.Log) *raft.AppendEntriesRequest {
 	last, term := m.raft.LastIndex(), m.raft.CurrentTerm()
 	var l raft.Log
-	if err := m.stores.log.GetLog(last, &l); err != nil {
+	if err := m.stores.Log.GetLog(last, &l); err != nil {
 		h.t.Fatal(err)
 	}
 	if e != nil {
@@ -307,25 +308,25 @@ func TestEntriesThatMeanNothing(t *testing.T) {
 			{Type: raft.LogConfiguration, Data: []byte("\xff")}, {Type: raft.LogCommand, Data: []byte(listed)}}
 		for _, id := range ids {
 			dir := filepath.Join(root, id)
-			s, err := openStores(dir, id, hclog.NewNullLogger(), nil, nil)
+			s, err := raftstore.Open(dir, id, hclog.NewNullLogger(), nil, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
 			var l raft.Log
-			if err := s.log.GetLog(want, &l); err != nil {
+			if err := s.Log.GetLog(want, &l); err != nil {
 				t.Fatal(err)
 			}
 			for i, e := range bad {
 				e.Index, e.Term = want+1+uint64(i), l.Term
-				if err := s.log.StoreLog(&e); err != nil {
+				if err := s.Log.StoreLog(&e); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if err := s.close.Close(); err != nil {
+			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			if s, err := openStores(dir, id, hclog.NewNullLogger(), nil, nil); err == nil {
-				s.close.Close()
+			if s, err := raftstore.Open(dir, id, hclog.NewNullLogger(), nil, nil); err == nil {
+				s.Close()
 				t.Fatal("an entry of a later version is skipped although nobody has listed it")
 			} else if !strings.Contains(err.Error(), "skip_entries") {
 				t.Errorf("the error does not say how to go on: %v", err)

@@ -132,7 +132,7 @@ func (c *local) choose(id string) {
 // addresses. It returns "" if this member does not have that entry.
 func (c *local) foundersDigest() string {
 	var first raft.Log
-	if c.stores.log.GetLog(bootstrapIndex, &first) != nil {
+	if c.stores.Log.GetLog(bootstrapIndex, &first) != nil {
 		return ""
 	}
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(first.Data))

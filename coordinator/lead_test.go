@@ -19,18 +19,18 @@ import (
 // configurations returns all server lists in a member's log.
 func configurations(t *testing.T, m *member) []raft.Configuration {
 	t.Helper()
-	first, err := m.stores.log.FirstIndex()
+	first, err := m.stores.Log.FirstIndex()
 	if err != nil {
 		t.Fatal(err)
 	}
-	last, err := m.stores.log.LastIndex()
+	last, err := m.stores.Log.LastIndex()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var out []raft.Configuration
 	for i := first; i <= last; i++ {
 		var l raft.Log
-		if err := m.stores.log.GetLog(i, &l); err != nil {
+		if err := m.stores.Log.GetLog(i, &l); err != nil {
 			t.Fatal(err)
 		}
 		if l.Type == raft.LogConfiguration {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
 )
 
@@ -96,13 +97,13 @@ func (c *local) startRaft(transport func(*local) raft.Transport) error {
 		MaxPool: maxPool, MaxRPCsInFlight: maxRPCsInFlight, Timeout: min(c.cfg.Heartbeat, maxRPCTimeout),
 		MsgpackUseNewTimeFormat: true,
 	})
-	hasState, err := raft.HasExistingState(c.stores.log, c.stores.stable, c.stores.snaps)
+	hasState, err := raft.HasExistingState(c.stores.Log, c.stores.Stable, c.stores.Snapshots)
 	if err != nil {
 		return err
 	}
 	// A member that was part of a cluster also needs its stable store. A snapshot alone does not
 	// record whom it voted for.
-	_, termErr := c.stores.stable.GetUint64([]byte(currentTerm))
+	_, termErr := c.stores.Stable.GetUint64([]byte(raftstore.CurrentTerm))
 	if c.formedBefore() && (!hasState || termErr != nil) {
 		return fmt.Errorf("member %s, data directory %s: %w; rename this directory, keep everything else, "+
 			"and start the member again under the same id: it joins without a vote, and gets its vote back",
@@ -114,13 +115,13 @@ func (c *local) startRaft(transport func(*local) raft.Transport) error {
 	}
 	var r *raft.Raft
 	done := make(chan struct{})
-	go func() { // a separate goroutine, because checkedStore.SetUint64 may call Goexit
+	go func() { // a separate goroutine, because raftstore.CheckedStore.SetUint64 may call Goexit
 		defer close(done)
-		r, err = raft.NewRaft(cfg, c.fsm, c.stores.log, c.stores.stable, c.stores.snaps, transport(c))
+		r, err = raft.NewRaft(cfg, c.fsm, c.stores.Log, c.stores.Stable, c.stores.Snapshots, transport(c))
 	}()
 	<-done
 	if r == nil && err == nil { // NewRaft has not returned, because it could not write the term
-		err = c.unwritable(<-c.stores.broken)
+		err = c.unwritable(<-c.stores.Broken)
 	}
 	if err != nil && c.fsm.isTooOld.Load() { // Raft's error does not say that the snapshot is too new
 		err = c.unsupported(<-c.fsm.versionErr)

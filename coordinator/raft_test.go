@@ -9,17 +9,18 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
 
+	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
 	"chainmail/coordinator/msgpack"
 	"chainmail/internal/upgrade"
+	"chainmail/internal/watchdog"
 	"chainmail/ring"
 )
 
@@ -132,13 +133,13 @@ func TestNewTermBesideWrites(t *testing.T) {
 	c.leader()
 	close(stop)
 	wg.Wait()
-	last, err := a.stores.log.LastIndex()
+	last, err := a.stores.Log.LastIndex()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := uint64(1); i <= last; i++ {
 		var l raft.Log
-		if err := a.stores.log.GetLog(i, &l); err != nil {
+		if err := a.stores.Log.GetLog(i, &l); err != nil {
 			t.Fatal(err)
 		}
 		if stolen[l.Term] {
@@ -163,7 +164,7 @@ func TestRepairLog(t *testing.T) {
 		if err := a.raft.Snapshot().Error(); err != nil {
 			t.Fatal(err)
 		}
-		list, err := a.stores.snaps.List()
+		list, err := a.stores.Snapshots.List()
 		if err != nil || len(list) == 0 {
 			t.Fatal(list, err)
 		}
@@ -173,9 +174,9 @@ func TestRepairLog(t *testing.T) {
 		}
 		a.close()
 
-		edit := func(f func(checkedStore)) {
+		edit := func(f func(raftstore.CheckedStore)) {
 			t.Helper()
-			db, err := openBolt(filepath.Join(dir, raftFile))
+			db, err := raftstore.OpenBolt(filepath.Join(dir, raftstore.File))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -187,7 +188,7 @@ func TestRepairLog(t *testing.T) {
 		a = c.start("a", kept) // a log that agrees is left alone
 		c.eventually("the log is replayed", func() bool { return a.Placement().Limits.Rate == 7 })
 		a.close()
-		edit(func(db checkedStore) {
+		edit(func(db raftstore.CheckedStore) {
 			var l raft.Log
 			if err := db.GetLog(snap.Index, &l); err != nil {
 				t.Fatal(err)
@@ -206,65 +207,13 @@ func TestRepairLog(t *testing.T) {
 			t.Errorf("an entry behind the conflict came back: rate %d", rate)
 		}
 		var l raft.Log
-		if err := a.stores.log.GetLog(snap.Index, &l); !errors.Is(err, raft.ErrLogNotFound) {
+		if err := a.stores.Log.GetLog(snap.Index, &l); !errors.Is(err, raft.ErrLogNotFound) {
 			t.Errorf("the conflicting entry: %+v, %v", l, err)
 		}
 		if err := a.SetLimits(c.ctx, membership.Limits{Rate: 8}); err != nil {
 			t.Errorf("the repaired member takes nothing: %v", err)
 		}
 	})
-}
-
-func TestRepairLogUnits(t *testing.T) {
-	t.Parallel()
-	for name, x := range map[string]struct {
-		from, to uint64 // entries of the log
-		term     uint64 // of all entries
-		snap     uint64 // index of the snapshot of term 2; 0: none
-		left     uint64 // last index after the repair
-	}{
-		"no snapshot":               {1, 9, 2, 0, 9},
-		"agrees":                    {1, 9, 2, 5, 9},
-		"other term":                {1, 9, 3, 5, 0},
-		"other term at the end":     {1, 5, 1, 5, 0},
-		"log begins after":          {6, 9, 3, 5, 9},
-		"log ends before":           {1, 4, 1, 5, 0},
-		"empty":                     {1, 0, 0, 5, 0},
-		"other term, cut beginning": {4, 9, 3, 5, 0},
-	} {
-		log, snaps := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
-		for i := x.from; i <= x.to; i++ {
-			if err := log.StoreLog(&raft.Log{Index: i, Term: x.term}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if x.snap > 0 {
-			sink, err := snaps.Create(1, x.snap, 2, raft.Configuration{}, 1, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			sink.Close()
-		}
-		if err := repairLog(log, listed{snaps, x.snap > 0}); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
-		if last, err := log.LastIndex(); err != nil || last != x.left {
-			t.Errorf("%s: the log ends at %d, not %d; %v", name, last, x.left, err)
-		}
-	}
-}
-
-// listed is a snapshot store that may have none: the one in memory always lists one.
-type listed struct {
-	raft.SnapshotStore
-	any bool
-}
-
-func (l listed) List() ([]*raft.SnapshotMeta, error) {
-	if !l.any {
-		return nil, nil
-	}
-	return l.SnapshotStore.List()
 }
 
 // entry is a log entry with a new transfer rate.
@@ -428,26 +377,6 @@ func TestSnapshotAndRestore(t *testing.T) {
 	}
 }
 
-// TestLogCannotBeWritten has a disk that refuses a write. Raft itself would try again later.
-func TestLogCannotBeWritten(t *testing.T) {
-	db, err := openBolt(filepath.Join(t.TempDir(), raftFile))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(db.StoreLog(&raft.Log{Index: 1, Term: 1}), db.Close()); err != nil || len(db.broken) > 0 {
-		t.Fatal(err, len(db.broken))
-	}
-	for what, err := range map[string]error{"an entry": db.StoreLog(&raft.Log{Index: 2, Term: 1}),
-		"a delete": db.DeleteRange(1, 1), "a vote": db.Set([]byte("k"), nil)} {
-		if err == nil {
-			t.Errorf("%s was written to a closed file", what)
-		}
-	}
-	if len(db.broken) != 1 {
-		t.Fatal("nobody is told that writes fail")
-	}
-}
-
 // TestMemberStopsWhenLogCannotBeWritten closes the log of a voter, which then has to write an entry
 // or a new term. Raft itself would try again later, or panic.
 func TestMemberStopsWhenLogCannotBeWritten(t *testing.T) {
@@ -471,7 +400,7 @@ func TestMemberStopsWhenLogCannotBeWritten(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.placed("a", "b", "c")
-			if err := a.stores.close.Close(); err != nil {
+			if err := a.stores.Close(); err != nil {
 				t.Fatal(err)
 			}
 			write(c, a)
@@ -490,23 +419,19 @@ func TestMemberStopsWhenLogCannotBeWritten(t *testing.T) {
 	}
 }
 
+// readOnlyDisk refuses all writes.
+type readOnlyDisk struct{ watchdog.Disk }
+
+func (readOnlyDisk) Write(string, func() error) error { return syscall.EROFS }
+
 // TestTermCannotBeWrittenAtStart starts Raft with a log that can only be read.
 func TestTermCannotBeWrittenAtStart(t *testing.T) {
 	dir := t.TempDir()
-	s, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil)
+	s, err := raftstore.Open(dir, "a", hclog.NewNullLogger(), &watchdog.Watch{Disk: readOnlyDisk{}}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.close.Close(); err != nil {
-		t.Fatal(err)
-	}
-	db, err := raftboltdb.New(raftboltdb.Options{Path: filepath.Join(dir, raftFile), BoltOptions: &bbolt.Options{ReadOnly: true}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer db.Close()
-	broken, halted := make(chan error, 1), make(chan struct{})
-	log := checkedStore{BoltStore: db, broken: broken, halted: halted}
+	defer s.Close()
 	h := newNetwork().host(addrOf("a"))
 	defer h.Close()
 	l := &local{cfg: Config{Self: membership.Member{ID: "a", Address: addrOf("a"), Weight: 1}, Streams: h, Requests: h,
@@ -516,8 +441,7 @@ func TestTermCannotBeWrittenAtStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.log = l.cfg.Logger
-	l.stores = &stores{log: newSanitizingStore(log, l.log, nil), stable: log,
-		snaps: raft.NewInmemSnapshotStore(), broken: broken, halted: halted}
+	l.stores = s
 	if err := l.startRaft((*local).filteredTransport); err == nil ||
 		!strings.Contains(err.Error(), "member a cannot write its Raft log in "+dir) {
 		t.Errorf("Raft was started: %v", err)

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/admin"
+	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
 	"chainmail/coordinator/msgpack"
 )
@@ -68,12 +69,12 @@ type newLog struct {
 // replaying its snapshot and all its Raft log entries, committed or not. It returns the resulting
 // placement and the last entry.
 func (c *requestHandler) replayLog() (p membership.Placement, last raft.Log, err error) {
-	list, err := c.stores.snaps.List()
+	list, err := c.stores.Snapshots.List()
 	if err != nil {
 		return p, last, err
 	}
 	for _, s := range list {
-		_, r, err := c.stores.snaps.Open(s.ID)
+		_, r, err := c.stores.Snapshots.Open(s.ID)
 		if err != nil {
 			continue // fall back to an older snapshot, as Raft does
 		}
@@ -94,7 +95,7 @@ func (c *requestHandler) replayLog() (p membership.Placement, last raft.Log, err
 	// The lost voters may have committed any of these entries, so all of them count.
 	for end := c.raft.LastIndex(); last.Index < end; {
 		var l raft.Log
-		if err := c.stores.log.GetLog(last.Index+1, &l); err != nil {
+		if err := c.stores.Log.GetLog(last.Index+1, &l); err != nil {
 			return p, last, fmt.Errorf("log entry %d: %w", last.Index+1, err)
 		}
 		last = l
@@ -402,7 +403,7 @@ func (c *requestHandler) installNewLog(ctx context.Context, payload []byte) erro
 // if a leader had sent it in an InstallSnapshot RPC.
 func (c *requestHandler) installSnapshot(ctx context.Context, n newLog) error {
 	servers := raft.EncodeConfiguration(raft.Configuration{Servers: raftServers(n.Servers)})
-	if err := checkConfiguration(servers); err != nil { // without a voter, nobody could lead
+	if err := raftstore.CheckConfiguration(servers); err != nil { // without a voter, nobody could lead
 		return err
 	}
 	answer := make(chan raft.RPCResponse, 1)

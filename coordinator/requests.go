@@ -253,7 +253,7 @@ func (c *local) unlessHalted(f func() error) error {
 	select {
 	case err := <-answer:
 		return err
-	case <-c.stores.halted:
+	case <-c.stores.Halted:
 		return ErrUnknownOutcome
 	}
 }

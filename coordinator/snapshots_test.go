@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/admin"
+	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
 )
 
@@ -35,7 +36,7 @@ func TestSnapshotAfterServersChanged(t *testing.T) {
 		if err := a.raft.Snapshot().Error(); err != nil {
 			t.Errorf("snapshot after the servers changed: %v", err)
 		}
-		list, err := a.stores.snaps.List()
+		list, err := a.stores.Snapshots.List()
 		if err != nil || len(list) == 0 || len(list[0].Configuration.Servers) != 2 {
 			t.Errorf("newest snapshot %+v, %v", list, err)
 		}
@@ -60,7 +61,7 @@ func TestSnapshotReachesNewMember(t *testing.T) {
 		if err := a.raft.Snapshot().Error(); err != nil {
 			t.Fatal(err)
 		}
-		if first, err := a.stores.log.FirstIndex(); err != nil || first < 10 {
+		if first, err := a.stores.Log.FirstIndex(); err != nil || first < 10 {
 			t.Fatalf("the log begins at %d, %v", first, err)
 		}
 		c.join("d")
@@ -143,11 +144,11 @@ func lateSnapshot(c *cluster, dir string) {
 		c.eventually("d has the last entry", func() bool { return d.Placement().Limits.Rate == rate })
 	}
 	has(20)
-	list, err := d.stores.snaps.List()
+	list, err := d.stores.Snapshots.List()
 	if err != nil || len(list) == 0 {
 		t.Fatal(list, err)
 	}
-	meta, r, err := d.stores.snaps.Open(list[0].ID)
+	meta, r, err := d.stores.Snapshots.Open(list[0].ID)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +175,7 @@ func lateSnapshot(c *cluster, dir string) {
 	if r := <-answer; r.Error != nil {
 		t.Fatal(r.Error)
 	}
-	if last, err := d.stores.log.LastIndex(); err != nil || last < before {
+	if last, err := d.stores.Log.LastIndex(); err != nil || last < before {
 		t.Errorf("the log ends at entry %d, and entry %d was acknowledged; %v", last, before, err)
 	}
 	set(200)
@@ -221,7 +222,7 @@ func TestDamagedSnapshot(t *testing.T) {
 		a.close()
 		a = c.start("a", kept) // with sound snapshots it starts
 		a.close()
-		list, err := a.stores.snaps.List()
+		list, err := a.stores.Snapshots.List()
 		if err != nil || len(list) != 2 {
 			t.Fatal(list, err)
 		}
@@ -236,7 +237,7 @@ func TestDamagedSnapshot(t *testing.T) {
 		}
 		refused := func(what string) {
 			t.Helper()
-			if _, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil); !errors.Is(err, ErrDamaged) ||
+			if _, err := raftstore.Open(dir, "a", hclog.NewNullLogger(), nil, nil); !errors.Is(err, ErrDamaged) ||
 				!strings.Contains(err.Error(), "newest sound snapshot") {
 				t.Errorf("%s: %v", what, err)
 			}
@@ -261,7 +262,7 @@ func TestDamagedSnapshot(t *testing.T) {
 		if err := os.WriteFile(path, text, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, r, err := a.stores.snaps.(checkedSnapshots).SnapshotStore.Open(list[0].ID); err != nil {
+		if _, r, err := a.stores.Snapshots.(raftstore.CheckedSnapshots).SnapshotStore.Open(list[0].ID); err != nil {
 			t.Fatalf("the changed checksum does not fit: %v", err)
 		} else {
 			r.Close()
@@ -286,8 +287,8 @@ func TestEntryAfterSnapshotTwice(t *testing.T) {
 		d := c.start("d", func(cfg *Config) { cfg.RetryJoin = addrs("a") })
 		var entry raft.Log
 		c.eventually("d has an entry after the snapshot", func() bool {
-			first, err := d.stores.log.FirstIndex()
-			return err == nil && first > 1 && d.raft.AppliedIndex() >= first && d.stores.log.GetLog(first, &entry) == nil
+			first, err := d.stores.Log.FirstIndex()
+			return err == nil && first > 1 && d.raft.AppliedIndex() >= first && d.stores.Log.GetLog(first, &entry) == nil
 		})
 		h := c.hostile("a")
 		for term, want := range map[uint64]bool{entry.Term: true, entry.Term - 1: false} {

@@ -2,13 +2,13 @@ package coordinator
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
 	"chainmail/coordinator/msgpack"
 )
@@ -104,7 +104,7 @@ func (c *rpcFilter) validateEntries(q *raft.AppendEntriesRequest) error {
 		// Raft truncates its log at a conflict, even below the commit index. No real leader asks
 		// for that.
 		var have raft.Log
-		if e.Index <= committed && c.stores.log.GetLog(e.Index, &have) == nil && have.Term != e.Term {
+		if e.Index <= committed && c.stores.Log.GetLog(e.Index, &have) == nil && have.Term != e.Term {
 			return fmt.Errorf("entry %d of term %d would replace one of term %d, which is committed",
 				e.Index, e.Term, have.Term)
 		}
@@ -136,25 +136,9 @@ func checkReadable(e *raft.Log) error {
 		_, err := msgpack.DecodeCommand(e.Data)
 		return err
 	case raft.LogConfiguration:
-		return checkConfiguration(e.Data)
+		return raftstore.CheckConfiguration(e.Data)
 	}
 	return fmt.Errorf("entry of type %d is not known", e.Type)
-}
-
-// checkConfiguration returns why a configuration of Raft's servers cannot be used, or nil. Raft
-// panics if it cannot decode one.
-func checkConfiguration(b []byte) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("configuration of Raft's servers: %v", p)
-		}
-	}()
-	for _, s := range raft.DecodeConfiguration(b).Servers {
-		if s.Suffrage == raft.Voter && s.ID != "" && s.Address != "" {
-			return nil
-		}
-	}
-	return errors.New("configuration of Raft's servers: no server has a vote")
 }
 
 // validateSnapshot reads and validates an entire snapshot, and replaces rpc.Reader with the
@@ -171,7 +155,7 @@ func (c *rpcFilter) validateSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.R
 	if last := c.raft.LastIndex(); q.LastLogIndex > last+maxAhead {
 		return fmt.Errorf("snapshot up to entry %d cannot follow entry %d", q.LastLogIndex, last)
 	}
-	if err := checkConfiguration(q.Configuration); err != nil {
+	if err := raftstore.CheckConfiguration(q.Configuration); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	b, err := io.ReadAll(rpc.Reader)

@@ -1,4 +1,4 @@
-package coordinator
+package raftstore
 
 import (
 	"bytes"
@@ -17,10 +17,10 @@ import (
 	"chainmail/internal/watchdog"
 )
 
-// checkedStore is a BoltStore that adds checksums to entries, terms and votes, because bbolt's
+// CheckedStore is a BoltStore that adds checksums to entries, terms and votes, because bbolt's
 // data pages have none. The checksum of an entry is stored in its Extensions field, which Raft
 // does not interpret. For all other values, the checksum is appended to the value.
-type checkedStore struct {
+type CheckedStore struct {
 	*raftboltdb.BoltStore
 	watch  *watchdog.Watch // detects writes that hang
 	link   disk.Link       // detects writes to a deleted file
@@ -49,7 +49,7 @@ func logSum(l *raft.Log) []byte {
 
 // write runs the write f and reports a failure on s.broken, which stops the member. Raft would
 // retry after some errors, but the state of the disk is unknown after a failed write.
-func (s checkedStore) write(f func() error) error {
+func (s CheckedStore) write(f func() error) error {
 	err := s.watch.Write("raft", logWrite, func() error { return errors.Join(f(), s.link.Check()) })
 	if err != nil {
 		select {
@@ -60,9 +60,9 @@ func (s checkedStore) write(f func() error) error {
 	return err
 }
 
-func (s checkedStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
+func (s CheckedStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-func (s checkedStore) StoreLogs(ls []*raft.Log) error {
+func (s CheckedStore) StoreLogs(ls []*raft.Log) error {
 	out := make([]*raft.Log, len(ls))
 	for i, l := range ls {
 		c := *l
@@ -72,21 +72,21 @@ func (s checkedStore) StoreLogs(ls []*raft.Log) error {
 	return s.write(func() error { return s.BoltStore.StoreLogs(out) })
 }
 
-func (s checkedStore) DeleteRange(first, last uint64) error {
+func (s CheckedStore) DeleteRange(first, last uint64) error {
 	return s.write(func() error { return s.BoltStore.DeleteRange(first, last) })
 }
 
-func (s checkedStore) GetLog(i uint64, l *raft.Log) error {
+func (s CheckedStore) GetLog(i uint64, l *raft.Log) error {
 	*l = raft.Log{} // cleared, because the decoder does not set fields that are missing in an entry
 	if err := s.BoltStore.GetLog(i, l); err != nil {
 		if errors.Is(err, raft.ErrLogNotFound) {
 			return err
 		}
-		return fmt.Errorf("entry %d: %w: %w", i, ErrDamaged, err)
+		return fmt.Errorf("entry %d: %w: %w", i, disk.ErrDamaged, err)
 	}
 	if l.Index != i || !bytes.Equal(l.Extensions, logSum(l)) {
 		return fmt.Errorf("entry %d, which says that it is entry %d of term %d, has another checksum: %w",
-			i, l.Index, l.Term, ErrDamaged)
+			i, l.Index, l.Term, disk.ErrDamaged)
 	}
 	l.Extensions = nil
 	return nil
@@ -102,16 +102,16 @@ func withSum(key, value []byte) []byte {
 func valueOf(key, b []byte) ([]byte, error) {
 	n := len(b) - sumSize
 	if n < 0 || !bytes.Equal(withSum(key, b[:n]), b) {
-		return nil, fmt.Errorf("%s does not match its checksum: %w", key, ErrDamaged)
+		return nil, fmt.Errorf("%s does not match its checksum: %w", key, disk.ErrDamaged)
 	}
 	return b[:n], nil
 }
 
-func (s checkedStore) Set(key, value []byte) error {
+func (s CheckedStore) Set(key, value []byte) error {
 	return s.write(func() error { return s.BoltStore.Set(key, withSum(key, value)) })
 }
 
-func (s checkedStore) Get(key []byte) ([]byte, error) {
+func (s CheckedStore) Get(key []byte) ([]byte, error) {
 	b, err := s.BoltStore.Get(key)
 	if err != nil {
 		return nil, err
@@ -123,31 +123,31 @@ func (s checkedStore) Get(key []byte) ([]byte, error) {
 // current term, it calls runtime.Goexit. Given an error, Raft would panic and crash the whole
 // process. This way only the calling goroutine ends, which is Raft's main loop or the goroutine in
 // startRaft.
-func (s checkedStore) SetUint64(key []byte, v uint64) error {
+func (s CheckedStore) SetUint64(key []byte, v uint64) error {
 	err := s.Set(key, binary.BigEndian.AppendUint64(nil, v))
-	if err != nil && string(key) == currentTerm {
+	if err != nil && string(key) == CurrentTerm {
 		close(s.halted)
 		runtime.Goexit()
 	}
 	return err
 }
 
-func (s checkedStore) GetUint64(key []byte) (uint64, error) {
+func (s CheckedStore) GetUint64(key []byte) (uint64, error) {
 	b, err := s.Get(key)
 	switch {
 	case err != nil:
 		return 0, err
 	case len(b) != numberSize:
-		return 0, fmt.Errorf("%s has %d bytes: %w", key, len(b), ErrDamaged)
+		return 0, fmt.Errorf("%s has %d bytes: %w", key, len(b), disk.ErrDamaged)
 	}
 	return binary.BigEndian.Uint64(b), nil
 }
 
-// checkedSnapshots is a SnapshotStore that verifies a snapshot whenever it is opened, using the
+// CheckedSnapshots is a SnapshotStore that verifies a snapshot whenever it is opened, using the
 // SHA-256 that membership.Snapshot appends.
-type checkedSnapshots struct{ raft.SnapshotStore }
+type CheckedSnapshots struct{ raft.SnapshotStore }
 
-func (s checkedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (s CheckedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, r, err := s.SnapshotStore.Open(id)
 	if err != nil {
 		return nil, nil, err
@@ -158,7 +158,7 @@ func (s checkedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, er
 		return nil, nil, fmt.Errorf("read snapshot %s: %w", id, err)
 	}
 	if n := len(b) - sha256.Size; n < 0 || sha256.Sum256(b[:n]) != [sha256.Size]byte(b[n:]) {
-		return nil, nil, fmt.Errorf("snapshot %s does not match its checksum: %w", id, ErrDamaged)
+		return nil, nil, fmt.Errorf("snapshot %s does not match its checksum: %w", id, disk.ErrDamaged)
 	}
 	return meta, io.NopCloser(bytes.NewReader(b)), nil
 }

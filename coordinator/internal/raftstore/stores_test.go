@@ -1,4 +1,4 @@
-package coordinator
+package raftstore
 
 import (
 	"bytes"
@@ -31,7 +31,7 @@ type persistentState struct {
 	logs       []raft.Log
 }
 
-func readKept(t *testing.T, s *stores) (k persistentState) {
+func readKept(t *testing.T, s *Stores) (k persistentState) {
 	t.Helper()
 	var err error
 	must := func() {
@@ -39,20 +39,20 @@ func readKept(t *testing.T, s *stores) (k persistentState) {
 			t.Fatal(err)
 		}
 	}
-	k.term, err = s.stable.GetUint64([]byte("CurrentTerm"))
+	k.term, err = s.Stable.GetUint64([]byte("CurrentTerm"))
 	must()
-	k.vote, err = s.stable.GetUint64([]byte("LastVoteTerm"))
+	k.vote, err = s.Stable.GetUint64([]byte("LastVoteTerm"))
 	must()
-	c, err := s.stable.Get([]byte("LastVoteCand"))
+	c, err := s.Stable.Get([]byte("LastVoteCand"))
 	must()
 	k.candidate = string(c)
-	first, err := s.log.FirstIndex()
+	first, err := s.Log.FirstIndex()
 	must()
-	last, err := s.log.LastIndex()
+	last, err := s.Log.LastIndex()
 	must()
 	for i := first; i <= last; i++ {
 		var l raft.Log
-		err = s.log.GetLog(i, &l)
+		err = s.Log.GetLog(i, &l)
 		must()
 		k.logs = append(k.logs, l)
 	}
@@ -63,7 +63,7 @@ func readKept(t *testing.T, s *stores) (k persistentState) {
 func wholeLog(t *testing.T) ([]byte, persistentState) {
 	t.Helper()
 	dir := t.TempDir()
-	s, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil)
+	s, err := Open(dir, "a", hclog.NewNullLogger(), nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,21 +72,21 @@ func wholeLog(t *testing.T) ([]byte, persistentState) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = errors.Join(s.stable.SetUint64([]byte("CurrentTerm"), 1+i/10),
-			s.stable.SetUint64([]byte("LastVoteTerm"), 1+i/10), s.stable.Set([]byte("LastVoteCand"), []byte("b:1")),
-			s.log.StoreLog(&raft.Log{Index: i, Term: 1 + i/10, Type: raft.LogCommand, Data: b}))
+		err = errors.Join(s.Stable.SetUint64([]byte("CurrentTerm"), 1+i/10),
+			s.Stable.SetUint64([]byte("LastVoteTerm"), 1+i/10), s.Stable.Set([]byte("LastVoteCand"), []byte("b:1")),
+			s.Log.StoreLog(&raft.Log{Index: i, Term: 1 + i/10, Type: raft.LogCommand, Data: b}))
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := s.log.DeleteRange(181, 200); err != nil { // pages that are free
+	if err := s.Log.DeleteRange(181, 200); err != nil { // pages that are free
 		t.Fatal(err)
 	}
 	k := readKept(t, s)
-	if err := s.close.Close(); err != nil {
+	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	raw, err := os.ReadFile(filepath.Join(dir, raftFile))
+	raw, err := os.ReadFile(filepath.Join(dir, File))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,13 +98,13 @@ func wholeLog(t *testing.T) ([]byte, persistentState) {
 func tryLog(t *testing.T, what string, raw []byte, want persistentState) (refused bool) {
 	t.Helper()
 	dir := t.TempDir()
-	path := filepath.Join(dir, raftFile)
+	path := filepath.Join(dir, File)
 	if err := os.WriteFile(path, raw, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil)
+	s, err := Open(dir, "a", hclog.NewNullLogger(), nil, nil)
 	if err == nil {
-		defer s.close.Close()
+		defer s.Close()
 		if have := readKept(t, s); !reflect.DeepEqual(have, want) {
 			t.Errorf("%s: opened with term %d, vote %d and %d entries, or others; it held %d, %d and %d",
 				what, have.term, have.vote, len(have.logs), want.term, want.vote, len(want.logs))
@@ -116,7 +116,7 @@ func tryLog(t *testing.T, what string, raw []byte, want persistentState) (refuse
 			t.Errorf("%s: the error does not say %q: %v", what, word, err)
 		}
 	}
-	if have, _ := os.ReadFile(path); !bytes.Equal(have, raw) && errors.Is(err, ErrDamaged) && !strings.Contains(err.Error(), "entry") {
+	if have, _ := os.ReadFile(path); !bytes.Equal(have, raw) && errors.Is(err, disk.ErrDamaged) && !strings.Contains(err.Error(), "entry") {
 		t.Errorf("%s: the file was changed", what)
 	}
 	return true
@@ -190,8 +190,8 @@ func TestFlippedLog(t *testing.T) {
 
 // The checksum of an entry detects a change that a CRC-32C would miss.
 func TestChecksumsOfEntries(t *testing.T) {
-	path := filepath.Join(t.TempDir(), raftFile)
-	s, err := openBolt(path)
+	path := filepath.Join(t.TempDir(), File)
+	s, err := OpenBolt(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -218,14 +218,14 @@ func TestChecksumsOfEntries(t *testing.T) {
 	if err := errors.Join(edited(db, bucketLogs, 2, swap), db.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if s, err = openBolt(path); err != nil {
+	if s, err = OpenBolt(path); err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
 	if crc32.Checksum(data, castagnoli) != crc32.Checksum(other, castagnoli) {
 		t.Error("a CRC-32C finds the change, so it tests nothing")
 	}
-	if err := s.GetLog(2, &l); !errors.Is(err, ErrDamaged) {
+	if err := s.GetLog(2, &l); !errors.Is(err, disk.ErrDamaged) {
 		t.Errorf("a changed entry is read: %v", err)
 	}
 }
@@ -264,14 +264,14 @@ func TestWrongEntries(t *testing.T) {
 		"one is no entry": {func(db *bbolt.DB) error { return edited(db, "logs", 100, func([]byte) []byte { return []byte("x") }) },
 			"entry 100"},
 		"the term is lower": {func(db *bbolt.DB) error {
-			return edited(db, "conf", 0, func([]byte) []byte { return withSum([]byte(currentTerm), make([]byte, 8)) })
+			return edited(db, "conf", 0, func([]byte) []byte { return withSum([]byte(CurrentTerm), make([]byte, 8)) })
 		}, "in term 0"},
 		"a bucket is gone": {func(db *bbolt.DB) error {
 			return db.Update(func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte("conf")) })
 		}, `only the buckets ["logs"]`},
 	} {
 		raw, want := wholeLog(t)
-		path := filepath.Join(t.TempDir(), raftFile)
+		path := filepath.Join(t.TempDir(), File)
 		if err := os.WriteFile(path, raw, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -288,7 +288,7 @@ func TestWrongEntries(t *testing.T) {
 		if !tryLog(t, name, raw, want) {
 			t.Errorf("%s: it is not refused", name)
 		}
-		if _, err := openStores(filepath.Dir(path), "a", hclog.NewNullLogger(), nil, nil); err == nil ||
+		if _, err := Open(filepath.Dir(path), "a", hclog.NewNullLogger(), nil, nil); err == nil ||
 			!strings.Contains(err.Error(), x.want) {
 			t.Errorf("%s: the error does not say %q: %v", name, x.want, err)
 		}
@@ -297,7 +297,7 @@ func TestWrongEntries(t *testing.T) {
 
 // edited changes an entry of the log, or the term. nil deletes it.
 func edited(db *bbolt.DB, bucket string, index uint64, change func([]byte) []byte) error {
-	key := []byte(currentTerm)
+	key := []byte(CurrentTerm)
 	if bucket == bucketLogs {
 		key = binary.BigEndian.AppendUint64(nil, index)
 	}
@@ -313,20 +313,20 @@ func edited(db *bbolt.DB, bucket string, index uint64, change func([]byte) []byt
 // The error must mention another process only if that process really has the log open.
 func TestOtherLogs(t *testing.T) {
 	dir := t.TempDir()
-	s, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil)
+	s, err := Open(dir, "a", hclog.NewNullLogger(), nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	const stop = "another process has it open"
-	if _, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil); err == nil ||
-		!strings.Contains(err.Error(), stop) || errors.Is(err, ErrDamaged) {
+	if _, err := Open(dir, "a", hclog.NewNullLogger(), nil, nil); err == nil ||
+		!strings.Contains(err.Error(), stop) || errors.Is(err, disk.ErrDamaged) {
 		t.Errorf("opened twice: %v", err)
 	}
-	if err := s.close.Close(); err != nil {
+	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
 	foreign := t.TempDir()
-	db, err := bbolt.Open(filepath.Join(foreign, raftFile), 0o600, &bbolt.Options{NoFreelistSync: true})
+	db, err := bbolt.Open(filepath.Join(foreign, File), 0o600, &bbolt.Options{NoFreelistSync: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -334,21 +334,93 @@ func TestOtherLogs(t *testing.T) {
 	if err := errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openStores(foreign, "a", hclog.NewNullLogger(), nil, nil); err == nil ||
+	if _, err := Open(foreign, "a", hclog.NewNullLogger(), nil, nil); err == nil ||
 		strings.Contains(err.Error(), stop) || !strings.Contains(err.Error(), "not a store of this program") {
 		t.Errorf("a foreign file: %v", err)
 	}
 	half := t.TempDir() // what a start that was killed left of a new file does no harm
-	if err := os.WriteFile(filepath.Join(half, raftFile+".new"), []byte("half"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(half, File+".new"), []byte("half"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if s, err := openStores(half, "a", hclog.NewNullLogger(), nil, nil); err != nil {
+	if s, err := Open(half, "a", hclog.NewNullLogger(), nil, nil); err != nil {
 		t.Error(err)
-	} else if err := s.close.Close(); err != nil {
+	} else if err := s.Close(); err != nil {
 		t.Error(err)
 	}
-	if _, err := openStores(filepath.Join(dir, raftFile), "a", hclog.NewNullLogger(), nil, nil); err == nil ||
+	if _, err := Open(filepath.Join(dir, File), "a", hclog.NewNullLogger(), nil, nil); err == nil ||
 		strings.Contains(err.Error(), stop) {
 		t.Errorf("a directory that is a file: %v", err)
 	}
+}
+
+func TestRepairLogUnits(t *testing.T) {
+	t.Parallel()
+	for name, x := range map[string]struct {
+		from, to uint64 // entries of the log
+		term     uint64 // of all entries
+		snap     uint64 // index of the snapshot of term 2; 0: none
+		left     uint64 // last index after the repair
+	}{
+		"no snapshot":               {1, 9, 2, 0, 9},
+		"agrees":                    {1, 9, 2, 5, 9},
+		"other term":                {1, 9, 3, 5, 0},
+		"other term at the end":     {1, 5, 1, 5, 0},
+		"log begins after":          {6, 9, 3, 5, 9},
+		"log ends before":           {1, 4, 1, 5, 0},
+		"empty":                     {1, 0, 0, 5, 0},
+		"other term, cut beginning": {4, 9, 3, 5, 0},
+	} {
+		log, snaps := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+		for i := x.from; i <= x.to; i++ {
+			if err := log.StoreLog(&raft.Log{Index: i, Term: x.term}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if x.snap > 0 {
+			sink, err := snaps.Create(1, x.snap, 2, raft.Configuration{}, 1, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			sink.Close()
+		}
+		if err := repairLog(log, listed{snaps, x.snap > 0}); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		if last, err := log.LastIndex(); err != nil || last != x.left {
+			t.Errorf("%s: the log ends at %d, not %d; %v", name, last, x.left, err)
+		}
+	}
+}
+
+// TestLogCannotBeWritten has a disk that refuses a write. Raft itself would try again later.
+func TestLogCannotBeWritten(t *testing.T) {
+	db, err := OpenBolt(filepath.Join(t.TempDir(), File))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(db.StoreLog(&raft.Log{Index: 1, Term: 1}), db.Close()); err != nil || len(db.broken) > 0 {
+		t.Fatal(err, len(db.broken))
+	}
+	for what, err := range map[string]error{"an entry": db.StoreLog(&raft.Log{Index: 2, Term: 1}),
+		"a delete": db.DeleteRange(1, 1), "a vote": db.Set([]byte("k"), nil)} {
+		if err == nil {
+			t.Errorf("%s was written to a closed file", what)
+		}
+	}
+	if len(db.broken) != 1 {
+		t.Fatal("nobody is told that writes fail")
+	}
+}
+
+// listed is a snapshot store that may have none: the one in memory always lists one.
+type listed struct {
+	raft.SnapshotStore
+	any bool
+}
+
+func (l listed) List() ([]*raft.SnapshotMeta, error) {
+	if !l.any {
+		return nil, nil
+	}
+	return l.SnapshotStore.List()
 }

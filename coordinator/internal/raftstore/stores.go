@@ -1,4 +1,4 @@
-package coordinator
+package raftstore
 
 import (
 	"encoding/binary"
@@ -20,30 +20,32 @@ import (
 	"chainmail/internal/watchdog"
 )
 
-// stores are where a Raft node keeps its state.
-type stores struct {
-	log    sanitizingStore
-	stable raft.StableStore
-	snaps  raft.SnapshotStore
-	close  io.Closer
-	link   disk.Link       // of the log file; zero for in-memory stores
-	broken <-chan error    // receives the error of a failed write; nil for in-memory stores
-	halted <-chan struct{} // closed when such an error has ended Raft's main loop; nil likewise
+// Stores are where a Raft node keeps its state.
+type Stores struct {
+	Log       SanitizingStore
+	Stable    raft.StableStore
+	Snapshots raft.SnapshotStore
+	io.Closer
+	Link   disk.Link       // of the log file; zero for in-memory stores
+	Broken <-chan error    // receives the error of a failed write; nil for in-memory stores
+	Halted <-chan struct{} // closed when such an error has ended Raft's main loop; nil likewise
 }
 
 const (
 	logCache      = 512
 	keepSnapshots = 2
-	raftFile      = "raft.db"
+	File          = "raft.db"
 )
 
-func openStores(dir, member string, log hclog.Logger, watch *watchdog.Watch, skip []uint64) (*stores, error) {
+// Open opens or creates the stores of a member in dir, or in memory if dir is "". skip has the indexes of
+// entries that are read as no-ops. It returns disk.ErrDamaged if a file is corrupt or has lost data.
+func Open(dir, member string, log hclog.Logger, watch *watchdog.Watch, skip []uint64) (*Stores, error) {
 	if dir == "" { // no data directory: the Raft state ends with the process
 		mem := raft.NewInmemStore()
-		return &stores{log: newSanitizingStore(mem, log, skip), stable: mem,
-			snaps: raft.NewInmemSnapshotStore(), close: io.NopCloser(nil)}, nil
+		return &Stores{Log: newSanitizingStore(mem, log, skip), Stable: mem,
+			Snapshots: raft.NewInmemSnapshotStore(), Closer: io.NopCloser(nil)}, nil
 	}
-	path := filepath.Join(dir, raftFile)
+	path := filepath.Join(dir, File)
 	db, err := openLog(path, skip)
 	if err != nil {
 		return nil, explainLog(path, member, err)
@@ -64,14 +66,14 @@ func openStores(dir, member string, log hclog.Logger, watch *watchdog.Watch, ski
 		db.Close()
 		return nil, err
 	}
-	snaps := checkedSnapshots{files}
+	snaps := CheckedSnapshots{files}
 	// A crash while a snapshot was installed may have left entries that conflict with it.
 	if err := repairLog(db, snaps); err != nil {
 		db.Close()
 		return nil, explainLog(path, member, err)
 	}
-	return &stores{log: newSanitizingStore(cache, log, skip),
-		stable: db, snaps: snaps, close: db, link: db.link, broken: db.broken, halted: db.halted}, nil
+	return &Stores{Log: newSanitizingStore(cache, log, skip),
+		Stable: db, Snapshots: snaps, Closer: db, Link: db.link, Broken: db.broken, Halted: db.halted}, nil
 }
 
 // explainLog wraps an error from opening the Raft log, and appends the remedy if one is known.
@@ -80,7 +82,7 @@ func explainLog(path, member string, err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return fmt.Errorf("%w; another process has it open: stop that first", err)
-	case errors.Is(err, ErrDamaged):
+	case errors.Is(err, disk.ErrDamaged):
 		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: "+
 			"rename the directory raft, leave the other files as they are, "+
 			"and start it again, so that it joins without a vote. One member at a time", err)
@@ -92,18 +94,19 @@ func explainLog(path, member string, err error) error {
 	return err
 }
 
-func openBolt(path string) (checkedStore, error) {
+// OpenBolt opens the log file without verifying it.
+func OpenBolt(path string) (CheckedStore, error) {
 	db, err := raftboltdb.New(raftboltdb.Options{Path: path, MsgpackUseNewTimeFormat: true,
 		BoltOptions: disk.BoltOptions()})
-	return checkedStore{BoltStore: db, broken: make(chan error, 1), halted: make(chan struct{})}, err
+	return CheckedStore{BoltStore: db, broken: make(chan error, 1), halted: make(chan struct{})}, err
 }
 
 // openLog opens and verifies the Raft log file. A new file is created under a temporary name and
 // renamed when it is complete, so an empty file at path always means that data was lost.
-func openLog(path string, skip []uint64) (db checkedStore, err error) {
+func openLog(path string, skip []uint64) (db CheckedStore, err error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		if err := disk.Create(path, func(fresh string) error {
-			db, err := openBolt(fresh)
+			db, err := OpenBolt(fresh)
 			if err != nil {
 				return err
 			}
@@ -116,7 +119,7 @@ func openLog(path string, skip []uint64) (db checkedStore, err error) {
 	if err != nil {
 		return db, err
 	}
-	db, err = openBolt(path)
+	db, err = OpenBolt(path)
 	if err != nil {
 		return db, err
 	}
@@ -131,10 +134,10 @@ func openLog(path string, skip []uint64) (db checkedStore, err error) {
 // the term and candidate of the last vote.
 const (
 	bucketLogs, bucketConf = "logs", "conf"
-	currentTerm            = "CurrentTerm"
+	CurrentTerm            = "CurrentTerm"
 )
 
-var confKeys = []string{currentTerm, "LastVoteTerm", "LastVoteCand"}
+var confKeys = []string{CurrentTerm, "LastVoteTerm", "LastVoteCand"}
 
 // checkLog checks the Raft log file for corruption before bbolt maps it, and returns the indexes
 // of its entries. If a meta page is corrupt, bbolt falls back to the older one, and the member
@@ -159,20 +162,20 @@ func checkLog(path string) (indexes []uint64, err error) {
 	case slices.ContainsFunc(buckets, func(b string) bool { return !slices.Contains(ours, b) }):
 		return nil, fmt.Errorf("the file has the buckets %q: %w", buckets, disk.ErrForeign)
 	}
-	return nil, fmt.Errorf("the file has only the buckets %q: %w", buckets, ErrDamaged)
+	return nil, fmt.Errorf("the file has only the buckets %q: %w", buckets, disk.ErrDamaged)
 }
 
 // verifyEntries verifies all entries at startup, because Raft would panic on an entry that it
-// cannot read. It tolerates the entries that sanitizingStore skips later.
-func verifyEntries(db checkedStore, indexes, skip []uint64) error {
-	term, err := db.GetUint64([]byte(currentTerm))
+// cannot read. It tolerates the entries that SanitizingStore skips later.
+func verifyEntries(db CheckedStore, indexes, skip []uint64) error {
+	term, err := db.GetUint64([]byte(CurrentTerm))
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return err
 	}
 	for n, i := range indexes {
 		// Entries are only deleted at the ends of the log, so a gap means that some are lost.
 		if n > 0 && i != indexes[n-1]+1 {
-			return fmt.Errorf("entry %d follows entry %d: %w", i, indexes[n-1], ErrDamaged)
+			return fmt.Errorf("entry %d follows entry %d: %w", i, indexes[n-1], disk.ErrDamaged)
 		}
 		var l raft.Log
 		if err := db.GetLog(i, &l); err != nil {
@@ -180,7 +183,7 @@ func verifyEntries(db checkedStore, indexes, skip []uint64) error {
 		}
 		// Raft stores a term before its entries, so the term was lost, and perhaps a vote too.
 		if l.Term > term {
-			return fmt.Errorf("entry %d is of term %d, in term %d: %w", i, l.Term, term, ErrDamaged)
+			return fmt.Errorf("entry %d is of term %d, in term %d: %w", i, l.Term, term, disk.ErrDamaged)
 		}
 		isSkipped := whyMeaningless(&l) != "" || slices.Contains(skip, i)
 		if isSkipped || l.Type != raft.LogCommand {
@@ -217,7 +220,7 @@ func newestIntactSnapshot(snaps raft.SnapshotStore) (index, term uint64, err err
 //     snapshot. New entries would then leave a gap.
 //
 // If the log starts too late to continue the snapshot, a newer snapshot must be corrupt, and
-// repairLog returns ErrDamaged.
+// repairLog returns disk.ErrDamaged.
 func repairLog(log raft.LogStore, snaps raft.SnapshotStore) error {
 	index, term, err := newestIntactSnapshot(snaps)
 	if err != nil {
@@ -229,7 +232,7 @@ func repairLog(log raft.LogStore, snaps raft.SnapshotStore) error {
 	}
 	if first > index+1 {
 		return fmt.Errorf("the log begins at entry %d, and the newest sound snapshot ends at entry %d: %w",
-			first, index, ErrDamaged)
+			first, index, disk.ErrDamaged)
 	}
 	last, err := log.LastIndex()
 	if err != nil {

@@ -1,6 +1,7 @@
-package coordinator
+package raftstore
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -11,7 +12,7 @@ import (
 	"chainmail/coordinator/msgpack"
 )
 
-// sanitizingStore is a LogStore that returns no-ops in place of undecodable entries. Otherwise
+// SanitizingStore is a LogStore that returns no-ops in place of undecodable entries. Otherwise
 // such an entry, once committed, would crash every member, and again at each restart.
 //
 // All members must skip the same entries, even if they run different versions. An entry is
@@ -21,7 +22,7 @@ import (
 //
 // A leader replicates entries as this store returns them, so members with an older version also
 // receive the no-op.
-type sanitizingStore struct {
+type SanitizingStore struct {
 	raft.LogStore
 	log        hclog.Logger
 	skip       []uint64 // Config.SkipEntries
@@ -29,11 +30,14 @@ type sanitizingStore struct {
 	lastLogged *atomic.Uint64 // index of the last skipped entry that was logged
 }
 
-func newSanitizingStore(s raft.LogStore, log hclog.Logger, skip []uint64) sanitizingStore {
-	return sanitizingStore{s, log, skip, new(atomic.Uint64), new(atomic.Uint64)}
+func newSanitizingStore(s raft.LogStore, log hclog.Logger, skip []uint64) SanitizingStore {
+	return SanitizingStore{s, log, skip, new(atomic.Uint64), new(atomic.Uint64)}
 }
 
-func (s sanitizingStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
+// Skipped returns the number of entries that were replaced by no-ops.
+func (s SanitizingStore) Skipped() uint64 { return s.skipped.Load() }
+
+func (s SanitizingStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs appends entries to the Raft log. It first deletes all existing entries if there is a
 // gap between them and the new ones. That happens after Raft has installed a snapshot, which
@@ -41,7 +45,7 @@ func (s sanitizingStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raf
 //
 // Raft could delete the old entries itself when it installs a snapshot (raft.MonotonicLogStore).
 // But it would also delete those after the snapshot, which this member may have acknowledged.
-func (s sanitizingStore) StoreLogs(ls []*raft.Log) error {
+func (s SanitizingStore) StoreLogs(ls []*raft.Log) error {
 	// Ignore an error from LastIndex. If the file cannot be read, the write below fails too.
 	last, err := s.LastIndex()
 	leavesGap := err == nil && last > 0 && len(ls) > 0 && ls[0].Index > last+1
@@ -57,7 +61,7 @@ func (s sanitizingStore) StoreLogs(ls []*raft.Log) error {
 	return s.LogStore.StoreLogs(ls)
 }
 
-func (s sanitizingStore) GetLog(i uint64, l *raft.Log) error {
+func (s SanitizingStore) GetLog(i uint64, l *raft.Log) error {
 	if err := s.LogStore.GetLog(i, l); err != nil {
 		return err
 	}
@@ -87,11 +91,27 @@ func whyMeaningless(l *raft.Log) string {
 			return "it is no command of any version"
 		}
 	case raft.LogConfiguration:
-		if err := checkConfiguration(l.Data); err != nil {
+		if err := CheckConfiguration(l.Data); err != nil {
 			return err.Error()
 		}
 	default:
 		return fmt.Sprintf("its type %d is not known", l.Type)
 	}
 	return ""
+}
+
+// CheckConfiguration returns why a configuration of Raft's servers cannot be used, or nil. Raft
+// panics if it cannot decode one.
+func CheckConfiguration(b []byte) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("configuration of Raft's servers: %v", p)
+		}
+	}()
+	for _, s := range raft.DecodeConfiguration(b).Servers {
+		if s.Suffrage == raft.Voter && s.ID != "" && s.Address != "" {
+			return nil
+		}
+	}
+	return errors.New("configuration of Raft's servers: no server has a vote")
 }
