@@ -9,7 +9,8 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/kinds"
-	"chainmail/internal/report"
+	"chainmail/internal/scan"
+	"chainmail/internal/status"
 )
 
 // Coordinator changes the members of a cluster. Any member accepts requests and forwards them to the
@@ -54,7 +55,7 @@ type Coordinator interface {
 // adds progress reports to the internal coordinator.
 type memberChanges struct {
 	*coordinator.Coordinator
-	reporter *report.Reporter
+	reporter *status.Reporter
 }
 
 func (c memberChanges) Progress(ctx context.Context, id string) (admin.ChangeProgress, error) {
@@ -152,7 +153,8 @@ type Admin interface {
 // operator is the Admin of a Node, through which operators inspect and repair the cluster. It
 // forwards each call to a component of the member.
 type operator struct {
-	*report.Reporter
+	*status.Reporter
+	*scan.Scanner
 	n *parts
 }
 
@@ -204,5 +206,5 @@ func (o operator) SetLimits(l Limits) error {
 }
 
 func (o operator) Indexes(ctx context.Context) []admin.IndexStatus {
-	return report.Indexes(ctx, o.n.reporter)
+	return status.Indexes(ctx, o.n.reporter)
 }

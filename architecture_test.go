@@ -70,7 +70,7 @@ var layers = []layer{
 	// Members, clients and their interfaces.
 	{packages: "client", without: raftAndStores + " github.com/prometheus database/sql",
 		why: "clients have no log, no store and no metrics of members"},
-	{packages: "internal/report"},
+	{packages: "internal/scan internal/status"},
 	{packages: "internal/member"},
 	{packages: ".", without: postgres + " github.com/hashicorp/hcl/v2", why: "embedders get neither unless they import it"},
 	{packages: "chainmailtest server/internal/config server/api server/metrics"},

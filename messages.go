@@ -11,7 +11,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/messages"
-	"chainmail/internal/report"
+	"chainmail/internal/scan"
 )
 
 // Messages is the operator's interface to the durable messages of a cluster; see actor.Send. It is safe for
@@ -41,7 +41,7 @@ func (o operator) Messages() Messages { return delivery{o.n} }
 type delivery struct{ n *parts }
 
 func (d delivery) List(ctx context.Context, q admin.MessageQuery) (admin.MessagePage, error) {
-	return d.n.reporter.ListMessages(ctx, q)
+	return d.n.scanner.ListMessages(ctx, q)
 }
 
 func keyOf(a admin.Address) protocol.Key { return protocol.Key{Type: a.Type, Name: a.Key} }
@@ -69,8 +69,8 @@ func (d delivery) Pause(ctx context.Context) error {
 	}
 	// A listing ends when a majority of each replica set has this member's placement. An owner that does
 	// not know of the pause cannot commit from then on.
-	for _, typ := range report.StoredTypes(d.n.coord.Placement()) {
-		if _, err := d.n.reporter.List(ctx, admin.ListQuery{Type: typ}); err != nil {
+	for _, typ := range scan.StoredTypes(d.n.coord.Placement()) {
+		if _, err := d.n.scanner.List(ctx, admin.ListQuery{Type: typ}); err != nil {
 			return fmt.Errorf("wait until all keys have paused: %w", err)
 		}
 	}

@@ -84,11 +84,11 @@ func (n *Node) Counter() counter.Client { return counter.New(n) }
 // retries until ctx ends, or for 5 s if ctx has no deadline, and then fails with rpc.ErrUnavailable.
 // Each state is one that a read of the key could have returned during the call.
 func (n *Node) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error) {
-	return n.parts.reporter.List(ctx, q)
+	return n.parts.scanner.List(ctx, q)
 }
 
 // Admin returns the operator's interface to this member.
-func (n *Node) Admin() Admin { return operator{n.parts.reporter, n.parts} }
+func (n *Node) Admin() Admin { return operator{n.parts.reporter, n.parts.scanner, n.parts} }
 
 // Coordinator returns the interface through which the members of the cluster are changed.
 func (n *Node) Coordinator() Coordinator { return memberChanges{n.parts.coord, n.parts.reporter} }

@@ -28,7 +28,8 @@ import (
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
 	"chainmail/internal/pki"
-	"chainmail/internal/report"
+	"chainmail/internal/scan"
+	"chainmail/internal/status"
 	"chainmail/internal/watchdog"
 	"chainmail/transport"
 )
@@ -62,7 +63,8 @@ type parts struct {
 	watch     watchdog.Watch // in-flight operations that the watchdog checks for hangs
 	self      *member.Self
 	caller    *calls.Caller
-	reporter  *report.Reporter
+	reporter  *status.Reporter
+	scanner   *scan.Scanner
 	limits    atomic.Pointer[Limits]
 
 	closed   chan struct{} // closed when close is done
@@ -132,8 +134,10 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	}
 	n.caller.Router = n.self.Router(n.engine)
 	n.caller.Placements = n.coord
-	n.reporter = report.New(report.Config{ID: n.id, Address: n.self.Address, Began: began, Log: n.coord, Engine: n.engine,
+	n.reporter = status.New(status.Config{ID: n.id, Address: n.self.Address, Began: began, Log: n.coord, Engine: n.engine,
 		Transport: n.transport, Store: n.store, Logger: n.log, Member: n.self, Caller: n.caller, Host: n.host, TLS: n.tls})
+	n.scanner = scan.New(scan.Config{ID: n.id, Log: n.coord, Engine: n.engine, Store: n.store, Member: n.self,
+		Caller: n.caller, Host: n.host})
 	n.reporter.ShowLimits(n.cfg.Limits.byName())
 	n.run()
 	return nil
@@ -142,11 +146,12 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 // run starts the member's background goroutines, which are listed at the type parts.
 func (n *parts) run() {
 	n.self.Start(n.ctx, member.Parts{Coordinator: n.coord, Engine: n.engine, Host: n.host, Caller: n.caller, Reporter: n.reporter,
-		Watch: &n.watch, Store: n.store, Changes: &n.changes, AllowClient: n.cfg.AllowClient, OnRemoved: n.cfg.OnRemoved})
+		Scanner: n.scanner, Watch: &n.watch, Store: n.store, Changes: &n.changes,
+		AllowClient: n.cfg.AllowClient, OnRemoved: n.cfg.OnRemoved})
 	n.wg.Go(func() { n.revoked.Follow(n.ctx, n.transport.DropRevoked) })
 	n.wg.Go(func() { n.host.MigrateIdle(n.ctx, n.engine) })
 	n.wg.Go(func() { n.host.BuildIndexes(n.ctx, n.engine, n.store) })
-	n.wg.Go(func() { report.MarkBuiltIndexes(n.ctx, n.reporter) })
+	n.wg.Go(func() { status.MarkBuiltIndexes(n.ctx, n.reporter) })
 	n.wg.Go(func() { n.caller.Memory.Run(n.ctx, n.engine.SaveMemory, n.reporter.Happened) })
 	go func() {
 		select {

@@ -16,7 +16,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
-	"chainmail/internal/report"
+	"chainmail/internal/status"
 	"chainmail/rpc"
 )
 
@@ -330,7 +330,7 @@ func (c *Cluster) Change(add int, remove ...int) []int {
 	}
 	c.awaitReady(added...)
 	c.until("ownership has settled", func(ctx context.Context) error {
-		return report.CheckOwnership(c.Any().Admin().Members(ctx))
+		return status.CheckOwnership(c.Any().Admin().Members(ctx))
 	})
 	return added
 }

@@ -10,7 +10,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/report"
+	"chainmail/internal/status"
 )
 
 // Settle waits until the cluster is stable: no change is running, every running member is serving
@@ -121,7 +121,7 @@ func checkSwept(ctx context.Context, n *chainmail.Node, all []member) error {
 			return err
 		}
 	}
-	return report.CheckOwnership(members)
+	return status.CheckOwnership(members)
 }
 
 // checkOwnerView returns an error while the member with status s still considers a working member

@@ -17,7 +17,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/due"
 	actors "chainmail/internal/actors/host"
-	"chainmail/internal/report"
+	"chainmail/internal/scan"
 )
 
 // clock is the clock that all members of a test cluster share. Cluster.Skip moves its time of day
@@ -78,7 +78,7 @@ func (c *Cluster) awaitIdle() (next time.Time) {
 // caller can tell whether they still change.
 func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[protocol.Key]string, next time.Time, _ error) {
 	n, now, stamps := c.Any(), c.Now(), map[protocol.Key]string{}
-	for _, typ := range report.StoredTypes(coordinator.Of(n).Placement()) {
+	for _, typ := range scan.StoredTypes(coordinator.Of(n).Placement()) {
 		isWorkflow := slices.ContainsFunc(c.opts.Types, func(t actor.Registered) bool {
 			return t.Name() == typ && actors.TypeOf(t).IsWorkflow()
 		})

@@ -25,7 +25,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/pki/certs"
 	"chainmail/internal/process"
-	"chainmail/internal/report"
+	"chainmail/internal/status"
 	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 	"chainmail/server/rows"
@@ -343,7 +343,7 @@ func (c *cluster) awaitReady(ms ...*process.Member) {
 				return false, fmt.Sprintf("%+v %v", s, err)
 			}
 			members, err := api.ListMembers.Call(ctx, cl, nil)
-			err = cmp.Or(err, report.CheckOwnership(members))
+			err = cmp.Or(err, status.CheckOwnership(members))
 			return err == nil, fmt.Sprint(err)
 		})
 		cl.Close()

@@ -14,7 +14,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
-	"chainmail/internal/report"
+	"chainmail/internal/status"
 	"chainmail/server/api"
 	"chainmail/server/internal/config"
 )
@@ -207,7 +207,7 @@ func whyNotReady(ctx context.Context, cl *api.Client, s api.Status) (string, err
 			return "member " + m.ID + " is not on the ring yet; see: cluster change status", nil
 		}
 	}
-	if err := report.CheckOwnership(members); err != nil {
+	if err := status.CheckOwnership(members); err != nil {
 		return err.Error(), nil
 	}
 	return "", nil

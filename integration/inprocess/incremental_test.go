@@ -60,7 +60,7 @@ func (s *snapshotSeries) save(name string, id uint64) (keys []snapshot.Key, sent
 	var file bytes.Buffer
 	w := snapshot.NewWriter(&file, head, base)
 	for q, more := (admin.SnapshotQuery{Snapshot: id, Types: s.types, Limit: s.limit}), true; more; {
-		page := must(member.Of(s.Node(0)).Reporter.ReadChanges(s.t.Context(), snapshot.NewQuery(q, known)))
+		page := must(member.Of(s.Node(0)).Scanner.ReadChanges(s.t.Context(), snapshot.NewQuery(q, known)))
 		must(0, w.Write(&page, func(snapshot.Key) {}))
 		sent += len(page.Keys)
 		q.From = page.Next

@@ -18,7 +18,8 @@ import (
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/pki"
-	"chainmail/internal/report"
+	"chainmail/internal/scan"
+	"chainmail/internal/status"
 	"chainmail/internal/watchdog"
 	"chainmail/rpc"
 	"chainmail/transport"
@@ -49,7 +50,8 @@ type Parts struct {
 	Engine      *engine.Engine
 	Host        *host.Host
 	Caller      *calls.Caller
-	Reporter    *report.Reporter
+	Reporter    *status.Reporter
+	Scanner     *scan.Scanner
 	Watch       *watchdog.Watch // tracks operations that may hang
 	Store       *store.Store
 

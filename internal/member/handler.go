@@ -9,6 +9,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
+	"chainmail/internal/scan"
 	"chainmail/transport"
 )
 
@@ -154,6 +155,9 @@ func (h *handler) OnRequest(ctx context.Context, from transport.Peer, kind uint8
 	}
 	if kind == kindChanges {
 		return h.answerPoll(ctx, payload)
+	}
+	if kind >= scan.FirstKind {
+		return h.Scanner.Answer(ctx, kind, payload)
 	}
 	return h.Reporter.Answer(ctx, kind, payload)
 }

@@ -65,7 +65,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	}
 }
 
-// IsOut implements report.Member.
+// IsOut implements status.Member.
 func (c *checks) IsOut() bool { return c.isRemoved() || c.checkNotLost() != nil }
 
 // reachesQuorum reports whether this member reaches a majority of the replicas of some keys, directly

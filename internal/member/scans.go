@@ -89,7 +89,7 @@ func (e *env) answerScan(ctx context.Context, q *protocol.Request) ([]byte, erro
 		}
 	} else if list, ok := calls.ParseListQuery(q); ok {
 		list.IsExternal = q.IsExternal
-		page, err := e.Reporter.Scan(ctx, list)
+		page, err := e.Scanner.Scan(ctx, list)
 		return calls.AppendPage(nil, page), err
 	}
 	return nil, &rpc.Error{Class: rpc.ErrRejected, Text: fmt.Sprintf("cannot decode the query of %d bytes", len(q.Body))}

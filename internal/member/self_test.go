@@ -24,7 +24,7 @@ import (
 	"chainmail/engine/store"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
-	"chainmail/internal/report"
+	"chainmail/internal/status"
 	"chainmail/internal/watchdog"
 	"chainmail/ring"
 	"chainmail/transport"
@@ -76,7 +76,7 @@ func startWith(t *testing.T, id string, rings RingDigester) *Self {
 		t.Fatal(err)
 	}
 	p.Caller.Router, p.Caller.Placements = p.Engine, p.Coordinator
-	p.Reporter = report.New(report.Config{ID: id, Log: p.Coordinator, Logger: log})
+	p.Reporter = status.New(status.Config{ID: id, Log: p.Coordinator, Logger: log})
 	s.Start(ctx, p)
 	t.Cleanup(func() {
 		stop()

@@ -11,7 +11,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
-	"chainmail/internal/report"
+	"chainmail/internal/status"
 )
 
 // StatusProblem is something that is wrong or unusual in a cluster, with its remedy.
@@ -120,7 +120,7 @@ func (l *problemList) addMembers(f facts) {
 	}
 	if len(f.Keepers) > 0 {
 		l.add(levelBad, subjectOf(f.Keepers)+" removed and down, with the only copies of some keys",
-			startAgain(f.Keepers)+", or if the data is gone permanently: "+report.DeclareLostCommand(f.Keepers...))
+			startAgain(f.Keepers)+", or if the data is gone permanently: "+status.DeclareLostCommand(f.Keepers...))
 	}
 	const checkNetwork = "check the network, the name lookups and the logs of these members; see: cluster members"
 	if ids := f.needed(func(m admin.MemberStatus) bool { return !m.Reachable }); len(ids) > 0 {
@@ -321,8 +321,8 @@ func (f facts) storeMissingHint() string {
 
 // declareLostHint names all members that may have the only copies, as a declaration must.
 func (f facts) declareLostHint() string {
-	lost := slices.Concat(f.StoreMissing, report.UnavailableReplicas(f.placement))
-	return "if the data is gone permanently: " + report.DeclareLostCommand(lost...)
+	lost := slices.Concat(f.StoreMissing, status.UnavailableReplicas(f.placement))
+	return "if the data is gone permanently: " + status.DeclareLostCommand(lost...)
 }
 
 // heldBackHint returns what to do about f.HeldBack.

@@ -81,7 +81,7 @@ func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer done()
 	from := admin.SnapshotCursor{Token: q.From, Type: q.FromType, Key: string(q.FromKey)}
-	page, err := member.Of(h.node).Reporter.ReadChanges(ctx, snapshot.Query{
+	page, err := member.Of(h.node).Scanner.ReadChanges(ctx, snapshot.Query{
 		SnapshotQuery: admin.SnapshotQuery{Snapshot: q.Snapshot, Types: q.Types, From: from},
 		Last:          ring.Token(q.Last), Known: known,
 	})

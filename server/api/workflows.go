@@ -12,7 +12,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/member"
-	"chainmail/internal/report"
+	"chainmail/internal/scan"
 	"chainmail/workflow"
 )
 
@@ -83,7 +83,7 @@ func (h *actorHandlers) listRuns(ctx context.Context, r *http.Request, _ NoBody)
 	for _, name := range names {
 		t := h.types.custom[name]
 		for _, group := range l.groups(t) {
-			if err := l.scan(ctx, member.Of(h.node).Reporter, t, group); err != nil {
+			if err := l.scan(ctx, member.Of(h.node).Scanner, t, group); err != nil {
 				return RunPage{}, runHints.apply(err)
 			}
 		}
@@ -125,7 +125,7 @@ func (l *runListing) groups(t *host.Type) []string {
 }
 
 // scan adds the next runs of a workflow in one of its groups.
-func (l *runListing) scan(ctx context.Context, s *report.Reporter, t *host.Type, group string) error {
+func (l *runListing) scan(ctx context.Context, s *scan.Scanner, t *host.Type, group string) error {
 	q := calls.ListQuery{Type: t.Name, Prefix: l.prefix, Limit: l.limit, Direction: l.direction}
 	beforePosition := ""
 	if group != "" {

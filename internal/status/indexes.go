@@ -1,9 +1,8 @@
-package report
+package status
 
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -14,25 +13,9 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/ring"
-	"chainmail/rpc"
 )
-
-// checkIndex returns an error unless the query's secondary index is enforced. Otherwise a member without
-// it may own keys, and removes those that it writes from the index.
-func checkIndex(caller *calls.Caller, p *membership.Placement, q listQuery) error {
-	c := membership.Constraint{Type: q.Type, Index: q.secondary}
-	if q.secondary == "" || p.Constraints.Has(c) {
-		return nil
-	}
-	// MembersWith also asks this member's program. While it starts, its placement may be older than the index.
-	method := calls.FindPrefix + q.secondary
-	if len(p.Knowing(q.Type, "")) > 0 && len(p.Knowing(q.Type, method))+len(caller.MembersWith(q.Type, method)) == 0 {
-		return &rpc.Error{Class: rpc.ErrRejected, Text: fmt.Sprintf("no member has index %q; see: cluster index status", q.secondary)}
-	}
-	return retryLater("the index is not in the program of all members; it is missing on %s",
-		cmp.Or(strings.Join(membership.MembersWithout(p, c), ", "), "the ring"))
-}
 
 // Indexes returns how far each secondary index that any member defines has been built, summed
 // over the members that answer in time.
@@ -40,7 +23,7 @@ func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 	ctx, done := context.WithTimeout(ctx, countTimeout)
 	defer done()
 	p := r.Log.Placement()
-	return fanOut(definedIndexes(p), func(sum admin.IndexStatus) admin.IndexStatus {
+	return syncx.FanOut(definedIndexes(p), func(sum admin.IndexStatus) admin.IndexStatus {
 		c := membership.Constraint{Type: sum.Type, Index: sum.Index, IsUnique: sum.Unique}
 		if p.Constraints.Has(c) {
 			sum.Excluded = membership.MembersWithout(p, c)
@@ -51,7 +34,7 @@ func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 		if sum.Unique {
 			name += protocol.ClaimedSuffix
 		}
-		for _, s := range fanOut(p.Base, func(m ring.Member) (s admin.IndexStatus) {
+		for _, s := range syncx.FanOut(p.Base, func(m ring.Member) (s admin.IndexStatus) {
 			if r.requestJSON(ctx, m.ID, kindIndexed, []byte(name), &s) != nil {
 				s.Silent = []string{m.ID}
 			}

@@ -1,4 +1,4 @@
-package report
+package scan
 
 import (
 	"encoding/binary"
@@ -35,7 +35,7 @@ func isListedPage(page string, isBackup bool) bool {
 
 // appendStanding begins an answer with what held throughout all reads for it: the placement
 // version, and 1 or 0 for Holds and for Gained. The time on this member's clock follows.
-func (r *Reporter) appendStanding(dst []byte, reads []protocol.Standing) []byte {
+func (r *Scanner) appendStanding(dst []byte, reads []protocol.Standing) []byte {
 	standing := reads[0]
 	for _, s := range reads {
 		standing = standing.And(s)

@@ -1,4 +1,4 @@
-package report
+package scan
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/messages"
+	"chainmail/internal/syncx"
 )
 
 // StoredTypes returns the types whose keys belong in a snapshot, sorted.
@@ -22,7 +23,7 @@ func StoredTypes(p *membership.Placement) []string {
 
 // ListMessages lists dead letters, or the queues of undelivered durable messages. Like List, it
 // fails rather than return an incomplete result.
-func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admin.MessagePage, error) {
+func (r *Scanner) ListMessages(ctx context.Context, q admin.MessageQuery) (admin.MessagePage, error) {
 	out := admin.MessagePage{Messages: []admin.Message{}}
 	index, status := protocol.Pending, messages.Queued
 	if q.Dead {
@@ -63,7 +64,7 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 
 // messagesOf lists the dead letters or the undelivered messages of one sending key. Only this
 // listing has delayed messages and reminders, because no index has them.
-func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status messages.Status) (admin.MessagePage, error) {
+func messagesOf(ctx context.Context, r *Scanner, q admin.MessageQuery, status messages.Status) (admin.MessagePage, error) {
 	out := admin.MessagePage{Messages: []admin.Message{}}
 	page, err := r.List(ctx, admin.ListQuery{Type: q.Type, Prefix: q.Key, Backup: true})
 	if err != nil || len(page.Items) == 0 || page.Items[0].Key != q.Key {
@@ -81,7 +82,7 @@ func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status m
 // appendMessages decodes the durable messages and reminders in a key's pages, and appends those
 // with the wanted status to out. Of each queue, it appends only the first message, with the
 // queue's length.
-func (r *Reporter) appendMessages(
+func (r *Scanner) appendMessages(
 	out []admin.Message, from admin.Address, pages map[string][]byte, want messages.Status,
 ) []admin.Message {
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
@@ -119,11 +120,11 @@ const maxExplained = 256
 
 // explainQueues asks the receivers why the first message of each queue is still waiting, and
 // stores the reason in Message.Why.
-func explainQueues(ctx context.Context, r *Reporter, heads []admin.Message) {
-	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
+func explainQueues(ctx context.Context, r *Scanner, heads []admin.Message) {
+	ctx, done := context.WithTimeout(ctx, requestTimeout)
 	defer done()
 	isPaused := r.Log.Placement().Delivery.Paused
-	for i, why := range fanOut(heads[:min(len(heads), maxExplained)], func(m admin.Message) string {
+	for i, why := range syncx.FanOut(heads[:min(len(heads), maxExplained)], func(m admin.Message) string {
 		if isPaused {
 			return "delivery is paused"
 		}

@@ -1,4 +1,4 @@
-package report
+package scan
 
 import (
 	"context"
@@ -20,7 +20,7 @@ import (
 // not have. If the replicas agreed on a stamp, it reads that copy from the given member. If stamp
 // is "" or the copy has changed since, it asks the owner. With isBackup, it includes the pages
 // that store durable messages.
-func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k protocol.Key,
+func (r *Scanner) fetch(ctx context.Context, c *listAttempt, k protocol.Key,
 	isBackup bool, stamp, member string,
 ) (string, map[string][]byte, error) {
 	if stamp != "" {
@@ -37,7 +37,7 @@ func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k protocol.Key,
 // It asks the owner for the committed stamp, and fetches a copy with that stamp or a newer one. A
 // newer one may not be committed yet, so the owner is then asked again. Within an epoch, a commit
 // implies all earlier ones.
-func (r *Reporter) settle(ctx context.Context, c *listAttempt, k protocol.Key, isBackup bool) (string, map[string][]byte, error) {
+func (r *Scanner) settle(ctx context.Context, c *listAttempt, k protocol.Key, isBackup bool) (string, map[string][]byte, error) {
 	committed, err := committedStamp(ctx, r.Engine, k)
 	for try := 0; err == nil && !committed.IsZero(); try++ {
 		var text string
@@ -82,7 +82,7 @@ func (c *listAttempt) mayHaveExpired(pages map[string][]byte) bool {
 // settleExpiry returns the committed stamp and pages of a key whose TTL may have ended. It first
 // has the owner delete the key if so. Only the owner may decide that. Otherwise a read could find
 // a key that a listing has omitted.
-func (r *Reporter) settleExpiry(ctx context.Context, c *listAttempt, k protocol.Key, isBackup bool) (string, map[string][]byte, error) {
+func (r *Scanner) settleExpiry(ctx context.Context, c *listAttempt, k protocol.Key, isBackup bool) (string, map[string][]byte, error) {
 	x, err := r.Engine.Ask(ctx, protocol.Request{Key: k, Method: protocol.DueMethod})
 	for err == nil && x.AppCode == protocol.AppRetry { // each request advances a reminder that delays the expiry
 		x, err = r.Engine.Ask(ctx, protocol.Request{Key: k, Method: protocol.DueMethod})
@@ -116,7 +116,7 @@ func committedStamp(ctx context.Context, e *engine.Engine, k protocol.Key) (prot
 
 // fetchCopy fetches a member's copy of a key. The stamp is "" if it has none, and pages is nil if
 // the copy has no state.
-func (r *Reporter) fetchCopy(ctx context.Context, member string, k protocol.Key, isBackup bool,
+func (r *Scanner) fetchCopy(ctx context.Context, member string, k protocol.Key, isBackup bool,
 ) (stamp string, pages map[string][]byte, err error) {
 	var all []byte
 	for {
@@ -145,7 +145,7 @@ func (r *Reporter) fetchCopy(ctx context.Context, member string, k protocol.Key,
 
 // localCopy answers a member that fetches a key for a listing. It returns one chunk of this
 // member's copy of the key.
-func (r *Reporter) localCopy(ctx context.Context, payload []byte) ([]byte, error) {
+func (r *Scanner) localCopy(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
 	id := largeCopy{key: protocol.Key{Type: q.Text(), Name: q.Text()}, isBackup: q.Number() == 1, stamp: q.Text()}
 	from := q.Number()

@@ -1,4 +1,4 @@
-package report
+package scan
 
 import (
 	"cmp"
@@ -26,7 +26,7 @@ const maxSavedTypes = 2048
 
 // ReadSnapshot returns the next keys of a snapshot, in token order. It is complete in the same way
 // as List, and fails like it.
-func (r *Reporter) ReadSnapshot(ctx context.Context, q admin.SnapshotQuery) (admin.SnapshotPage, error) {
+func (r *Scanner) ReadSnapshot(ctx context.Context, q admin.SnapshotQuery) (admin.SnapshotPage, error) {
 	for {
 		page, err := r.ReadChanges(ctx, snapshot.NewQuery(q, nil))
 		if err != nil || len(page.Keys) > 0 || !page.More {
@@ -42,7 +42,7 @@ func (r *Reporter) ReadSnapshot(ctx context.Context, q admin.SnapshotQuery) (adm
 // A copy is committed if a majority of complete replicas has it; see listAttempt.agreed. If such a
 // majority has the same sum of a bucket, that holds for all its copies, so one replica sends them.
 // The other buckets are read from all members, and decided key by key.
-func (r *Reporter) ReadChanges(ctx context.Context, q snapshot.Query) (page snapshot.Page, err error) {
+func (r *Scanner) ReadChanges(ctx context.Context, q snapshot.Query) (page snapshot.Page, err error) {
 	failure := rpc.Error{Type: "*", Key: "*", Method: "snapshot"}
 	q.Types = slices.Compact(slices.Sorted(slices.Values(q.Types)))
 	if len(q.Types) > maxSavedTypes {
@@ -61,7 +61,7 @@ func (r *Reporter) ReadChanges(ctx context.Context, q snapshot.Query) (page snap
 		if len(c.types) == 0 {
 			c.types = StoredTypes(c.placement)
 		}
-		s := snapshotRead{reporter: r, attempt: c, query: q, try: try}
+		s := snapshotRead{scanner: r, attempt: c, query: q, try: try}
 		s.after = snapshot.PositionAt(q.From)
 		s.last = endOf(q.Last)
 		page, err = s.run(ctx)
@@ -72,10 +72,10 @@ func (r *Reporter) ReadChanges(ctx context.Context, q snapshot.Query) (page snap
 
 // snapshotRead is one attempt to read a page of a snapshot.
 type snapshotRead struct {
-	reporter *Reporter
-	attempt  *listAttempt
-	query    snapshot.Query
-	try      int
+	scanner *Scanner
+	attempt *listAttempt
+	query   snapshot.Query
+	try     int
 
 	// The page has the keys in (after, last]. Each step may shorten it. The bounds are not tokens,
 	// because callers can compute any number of keys with the same token.
@@ -173,7 +173,7 @@ func (s *snapshotRead) compareSums(ctx context.Context) error {
 		return err
 	}
 	c := s.attempt
-	bounds := rangeEnds(c.layouts)
+	bounds := c.rangeEnds()
 	for len(sums) > 0 {
 		at := sums[0]
 		n := slices.IndexFunc(sums, func(x bucketSum) bool { return x.bucket != at.bucket || x.group != at.group })
@@ -219,8 +219,8 @@ func (s *snapshotRead) planOf(b snapshot.Bucket) *bucketPlan {
 }
 
 // rangeEnds returns the sorted tokens after which the replica sets may change.
-func rangeEnds(l *layouts) (ends []ring.Token) {
-	for _, a := range slices.Concat(l.base.Arcs(), l.next.Arcs()) {
+func (c *listAttempt) rangeEnds() (ends []ring.Token) {
+	for _, a := range slices.Concat(c.base.Arcs(), c.next.Arcs()) {
 		ends = append(ends, a.Hi)
 	}
 	slices.Sort(ends)
@@ -366,7 +366,7 @@ func (s *snapshotRead) completeKeys(ctx context.Context) ([]snapshot.Key, error)
 		for _, i := range some {
 			found = append(found, s.keys[i])
 		}
-		copies, err := s.reporter.complete(ctx, s.attempt, listQuery{ListQuery: admin.ListQuery{Backup: true}}, found)
+		copies, err := s.scanner.complete(ctx, s.attempt, listQuery{ListQuery: admin.ListQuery{Backup: true}}, found)
 		if err != nil {
 			return nil, err
 		}
@@ -401,7 +401,7 @@ func (s *snapshotRead) applyPreImages(ctx context.Context, page *snapshot.Page) 
 		return err
 	}
 	isRunning := func(x membership.RunningSnapshot) bool { return x.Version == s.query.Snapshot }
-	if p := s.reporter.Log.Placement(); !slices.ContainsFunc(p.Delivery.Snapshots, isRunning) {
+	if p := s.scanner.Log.Placement(); !slices.ContainsFunc(p.Delivery.Snapshots, isRunning) {
 		const format = "snapshot %d has ended, or too many others have begun since; begin a new one"
 		return &rpc.Error{Class: rpc.ErrRejected, Type: "*", Key: "*", Method: "snapshot", Version: p.Version,
 			Text: fmt.Sprintf(format, s.query.Snapshot)}
@@ -429,7 +429,7 @@ func (s *snapshotRead) listPreImages(ctx context.Context) (keys []snapshot.Key, 
 	q.After = messages.PreImageName(s.query.Snapshot, s.after)
 	q.before = messages.PreImageName(s.query.Snapshot, s.last) + "\x00" // the bound is exclusive
 	for size, more := 0, true; more; {
-		list, after, err := s.reporter.page(ctx, q, s.try)
+		list, after, err := s.scanner.page(ctx, q, s.try)
 		if err != nil {
 			return nil, err
 		}

@@ -1,4 +1,4 @@
-package report
+package status
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/internal/syncx"
 	"chainmail/internal/watchdog"
 )
 
@@ -120,7 +121,7 @@ func (r *Reporter) membersOf(ctx context.Context, p *membership.Placement) []adm
 	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()
 	servers := r.Log.Status()
-	members := fanOut(p.Members, func(m membership.Member) admin.MemberStatus {
+	members := syncx.FanOut(p.Members, func(m membership.Member) admin.MemberStatus {
 		s := admin.MemberStatus{Member: m}
 		if err := r.requestJSON(ctx, m.ID, kindStatus, nil, &s); err != nil {
 			s = admin.MemberStatus{Error: err.Error()}

@@ -1,4 +1,4 @@
-package report
+package status
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/syncx"
 	"chainmail/ring"
 )
 
@@ -93,7 +94,7 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 func (r *Reporter) activities(ctx context.Context, p *membership.Placement) []activity {
 	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()
-	return fanOut(p.Members, func(m membership.Member) (a activity) {
+	return syncx.FanOut(p.Members, func(m membership.Member) (a activity) {
 		if r.requestJSON(ctx, m.ID, kindActivity, nil, &a) != nil {
 			return activity{}
 		}
@@ -171,7 +172,7 @@ func (r *Reporter) blockedKeys(ctx context.Context, all []activity) []admin.Bloc
 			add(k.Key)
 		}
 	}
-	checked := fanOut(keys, func(k protocol.Key) admin.BlockedKey {
+	checked := syncx.FanOut(keys, func(k protocol.Key) admin.BlockedKey {
 		views, _ := r.Explain(ctx, k.Type, k.Name) // fails only if this member is closing
 		if i := slices.IndexFunc(views, func(x admin.Explanation) bool { return x.Blocked }); i >= 0 {
 			return admin.BlockedKey{Type: k.Type, Key: k.Name, Why: views[i].Why}

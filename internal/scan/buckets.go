@@ -1,4 +1,4 @@
-package report
+package scan
 
 import (
 	"cmp"
@@ -49,7 +49,7 @@ type hashedCopy struct {
 // askForSums returns the members' sums, sorted by bucket and group. It shortens the page to the
 // tokens that all answers cover.
 func (s *snapshotRead) askForSums(ctx context.Context) ([]bucketSum, error) {
-	r, c := s.reporter, s.attempt
+	r, c := s.scanner, s.attempt
 	ids, _ := r.membersToAsk(c)
 	ask := binary.AppendUvarint(appendTypes(nil, c.types), s.after.At)
 	ask = binary.AppendUvarint(ask, uint64(cmp.Or(max(s.query.Limit, 0), maxWindowCopies)))
@@ -92,7 +92,7 @@ func (s *snapshotRead) askForSums(ctx context.Context) ([]bucketSum, error) {
 //	standing   see appendStanding
 //	last       the last token that the answer covers
 //	sums       bucket, group + 1 and sum of each
-func (r *Reporter) localSums(ctx context.Context, payload []byte) ([]byte, error) {
+func (r *Scanner) localSums(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
 	types, first, maxCopies, maxBytes := readTypes(&q), ring.Token(q.Number()), q.Number(), q.Number()
 	if !q.Whole() {
@@ -174,7 +174,7 @@ func (s *snapshotRead) askForCopies(ctx context.Context, isWanted func(member st
 	c := *s.attempt
 	c.answers = map[string]*copyList{}
 	ids := slices.Sorted(maps.Keys(ranges))
-	err := s.reporter.askEach(ctx, &c, ids, func(ctx context.Context, id string) (*copyList, error) {
+	err := s.scanner.askEach(ctx, &c, ids, func(ctx context.Context, id string) (*copyList, error) {
 		return s.readRanges(ctx, id, ranges[id])
 	})
 	if err != nil {
@@ -227,7 +227,7 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 	var chunks [protocol.Shards]int
 	for len(ranges) > 0 {
 		shard := ranges[0].shard
-		b, err := s.reporter.request(ctx, member, kindRanges, appendRanges(appendTypes(nil, s.attempt.types), ranges))
+		b, err := s.scanner.request(ctx, member, kindRanges, appendRanges(appendTypes(nil, s.attempt.types), ranges))
 		if err != nil {
 			return nil, err
 		}
@@ -266,7 +266,7 @@ const (
 //	standing   see appendStanding
 //	rest       the ranges that the answer does not cover
 //	copies     type, name, group + 1 and hash of each, then notSaved, withPages or withoutPages
-func (r *Reporter) localRanges(ctx context.Context, payload []byte) ([]byte, error) {
+func (r *Scanner) localRanges(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
 	types, ranges := readTypes(&q), readShardRanges(&q)
 	if !q.Whole() || len(ranges) == 0 {

@@ -1,6 +1,7 @@
-package report
+package scan
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -44,14 +45,14 @@ const (
 // List asks all members for the copies that they hold, and needs answers from a majority of every
 // key's replicas. It retries until ctx ends, or for 5 s if ctx has no deadline. Then it fails with
 // rpc.ErrUnavailable rather than return an incomplete list.
-func (r *Reporter) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error) {
+func (r *Scanner) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error) {
 	return r.list(ctx, listQuery{ListQuery: q, index: protocol.ByName})
 }
 
 // Scan returns one page of the keys of a type, by name as List does, or by a range of values in a
 // secondary index. It then has every key that has a value in the range throughout the call. It is
 // unavailable until a majority of every key's replicas has built the index.
-func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage, error) {
+func (r *Scanner) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage, error) {
 	list := listQuery{ListQuery: admin.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit}, index: protocol.ByName}
 	list.isExternal = q.IsExternal
 	if q.Index != "" {
@@ -84,7 +85,7 @@ type listQuery struct {
 	isExternal, skipsDuplicates bool // see calls.ListQuery
 }
 
-func (r *Reporter) list(ctx context.Context, q listQuery) (out admin.ListPage, err error) {
+func (r *Scanner) list(ctx context.Context, q listQuery) (out admin.ListPage, err error) {
 	q.Limit = max(q.Limit, 1)
 	failure := rpc.Error{Type: q.Type, Key: q.Prefix + "*", Method: "list"}
 	err = r.retry(ctx, failure, func(ctx context.Context, try int) error {
@@ -115,7 +116,7 @@ func (r *Reporter) list(ctx context.Context, q listQuery) (out admin.ListPage, e
 
 // retry calls attempt while that returns a retryError. When ctx ends, it returns failure with the
 // class rpc.ErrUnavailable and the last reason.
-func (r *Reporter) retry(ctx context.Context, failure rpc.Error, attempt func(context.Context, int) error) error {
+func (r *Scanner) retry(ctx context.Context, failure rpc.Error, attempt func(context.Context, int) error) error {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, protocol.DefaultTimeout)
@@ -160,7 +161,7 @@ func retryLater(format string, args ...any) error {
 
 // page makes one attempt to list the next batch of keys from the members' copies. It also returns
 // the last key name that it examined.
-func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.ListPage, after string, err error) {
+func (r *Scanner) page(ctx context.Context, q listQuery, try int) (out admin.ListPage, after string, err error) {
 	c, err := r.newListAttempt(try, q.Type)
 	if err != nil {
 		return out, "", err
@@ -218,7 +219,7 @@ const maxConcurrentFetches = 4
 
 // items returns the committed state of each named key for a listing, and fetches it if the
 // members' answers did not have it. Item.Pages is empty if the key does not exist.
-func (r *Reporter) items(ctx context.Context, c *listAttempt, q listQuery, names []string) ([]admin.Item, error) {
+func (r *Scanner) items(ctx context.Context, c *listAttempt, q listQuery, names []string) ([]admin.Item, error) {
 	out, found := make([]admin.Item, len(names)), make([]foundKey, len(names))
 	for i, name := range names {
 		k := q.index.KeyOf(protocol.Key{Type: q.Type, Name: name})
@@ -245,7 +246,7 @@ func (c *listAttempt) isComplete(x replicaCopy) bool {
 
 // complete returns the committed copy of each key. It concurrently fetches those that are large,
 // disputed or perhaps expired.
-func (r *Reporter) complete(ctx context.Context, c *listAttempt, q listQuery, keys []foundKey) ([]replicaCopy, error) {
+func (r *Scanner) complete(ctx context.Context, c *listAttempt, q listQuery, keys []foundKey) ([]replicaCopy, error) {
 	out, errs := make([]replicaCopy, len(keys)), make([]error, len(keys))
 	var wg sync.WaitGroup
 	// Time out and retry: a key may be busy for long, but its replicas soon agree.
@@ -272,12 +273,13 @@ func (r *Reporter) complete(ctx context.Context, c *listAttempt, q listQuery, ke
 
 // listAttempt collects the members' answers for one attempt to list the keys of some types.
 type listAttempt struct {
-	*layouts
-	types   []string
-	wait    time.Duration // timeout of each request
-	answers map[string]*copyList
-	now     due.Wall          // on the fastest clock of the members that have answered
-	why     map[string]string // by member ID: why it has no entry in answers
+	placement  *membership.Placement
+	base, next ring.Layout
+	types      []string
+	wait       time.Duration // timeout of each request
+	answers    map[string]*copyList
+	now        due.Wall          // on the fastest clock of the members that have answered
+	why        map[string]string // by member ID: why it has no entry in answers
 }
 
 // copyList is one member's contribution to a listing of keys: the matching copies that it stores.
@@ -298,22 +300,22 @@ type replicaCopy struct {
 }
 
 // newListAttempt starts an attempt to list the keys of some types, based on the current placement.
-func (r *Reporter) newListAttempt(try int, types ...string) (*listAttempt, error) {
+func (r *Scanner) newListAttempt(try int, types ...string) (*listAttempt, error) {
 	p := r.Log.Placement()
 	if len(p.Base) == 0 { // this member may still be replaying its Raft log while others serve the keys
 		return nil, retryLater("member %s does not know yet which members hold keys", r.ID)
 	}
-	rs, err := r.ringsOf(p)
+	base, next, err := p.Layouts()
 	if err != nil {
 		return nil, err
 	}
-	return &listAttempt{layouts: rs, types: types, wait: fanOutTimeout << min(try, 5),
+	return &listAttempt{placement: p, base: base, next: next, types: types, wait: requestTimeout << min(try, 5),
 		answers: map[string]*copyList{}, why: map[string]string{}}, nil
 }
 
 // askAll asks the members for their copies of the keys to list, and stores the answers in c. It
 // fails if too few members have answered.
-func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) error {
+func (r *Scanner) askAll(ctx context.Context, c *listAttempt, q listQuery) error {
 	ids, skipped := r.membersToAsk(c)
 	ask := binenc.Append(binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After), q.before)
 	ask = binary.AppendUvarint(ask, uint64(q.Limit))
@@ -336,7 +338,7 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) erro
 type askFunc func(ctx context.Context, member string) (*copyList, error)
 
 // askMajorities is like askEach, but also fails unless all have answered and they form majorities.
-func (r *Reporter) askMajorities(ctx context.Context, c *listAttempt, ids []string, ask askFunc) error {
+func (r *Scanner) askMajorities(ctx context.Context, c *listAttempt, ids []string, ask askFunc) error {
 	if err := r.askEach(ctx, c, ids, ask); err != nil {
 		return err
 	}
@@ -352,7 +354,7 @@ func (r *Reporter) askMajorities(ctx context.Context, c *listAttempt, ids []stri
 
 // askEach asks some members concurrently, and stores in c the answers that were given at its
 // placement version. It fails if a member knows a later one.
-func (r *Reporter) askEach(ctx context.Context, c *listAttempt, ids []string, ask askFunc) error {
+func (r *Scanner) askEach(ctx context.Context, c *listAttempt, ids []string, ask askFunc) error {
 	ctx, done := context.WithTimeout(ctx, c.wait)
 	defer done()
 	var mu sync.Mutex
@@ -396,7 +398,7 @@ func (r *Reporter) askEach(ctx context.Context, c *listAttempt, ids []string, as
 
 // membersToAsk chooses the members to ask for a listing of keys. It skips members that are down.
 // It also skips those that recently failed to answer, if the rest still form majorities.
-func (r *Reporter) membersToAsk(c *listAttempt) (ids, skipped []string) {
+func (r *Scanner) membersToAsk(c *listAttempt) (ids, skipped []string) {
 	var slow []string
 	for _, m := range c.placement.Members {
 		until, silent := r.unresponsive.Load(m.ID)
@@ -552,7 +554,7 @@ func (c *listAttempt) agreed(name string, sets [][]string) (have replicaCopy, me
 //	partial    1 or 0, for protocol.Listing.IsPartial
 //	more       1 or 0; with 1, the name after which the list continues
 //	copies     name, stamp, and 1 with the pages or 0 without
-func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, error) {
+func (r *Scanner) localCopies(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
 	typ, prefix, after, before := q.Text(), q.Text(), q.Text(), q.Text()
 	limit, budget, isBackup := int(min(q.Number(), 1<<16)), int(min(q.Number(), maxAnswerBytes)), q.Number() == 1
@@ -636,4 +638,20 @@ func parseCopyList(b []byte) (*copyList, error) {
 		return nil, errMalformed
 	}
 	return x, nil
+}
+
+// checkIndex returns an error unless the query's secondary index is enforced. Otherwise a member without
+// it may own keys, and removes those that it writes from the index.
+func checkIndex(caller *calls.Caller, p *membership.Placement, q listQuery) error {
+	c := membership.Constraint{Type: q.Type, Index: q.secondary}
+	if q.secondary == "" || p.Constraints.Has(c) {
+		return nil
+	}
+	// MembersWith also asks this member's program. While it starts, its placement may be older than the index.
+	method := calls.FindPrefix + q.secondary
+	if len(p.Knowing(q.Type, "")) > 0 && len(p.Knowing(q.Type, method))+len(caller.MembersWith(q.Type, method)) == 0 {
+		return &rpc.Error{Class: rpc.ErrRejected, Text: fmt.Sprintf("no member has index %q; see: cluster index status", q.secondary)}
+	}
+	return retryLater("the index is not in the program of all members; it is missing on %s",
+		cmp.Or(strings.Join(membership.MembersWithout(p, c), ", "), "the ring"))
 }

@@ -1,4 +1,4 @@
-package report
+package scan
 
 import (
 	"cmp"
@@ -66,11 +66,11 @@ func attemptOn(t *testing.T, base, next string) *listAttempt {
 	if base != next {
 		p.Stage = membership.StageSwitch
 	}
-	l, err := new(Reporter).ringsOf(p)
+	baseLayout, nextLayout, err := p.Layouts()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &listAttempt{layouts: l, types: []string{"kv"}, wait: time.Minute,
+	return &listAttempt{placement: p, base: baseLayout, next: nextLayout, types: []string{"kv"}, wait: time.Minute,
 		answers: map[string]*copyList{}, why: map[string]string{}}
 }
 
@@ -91,7 +91,7 @@ func TestSnapshotTakesOnlyCommittedCopies(t *testing.T) {
 		{"the new replica is not filled", "bcd", "1121", "1121", "...g", "owner"},
 	} {
 		r := New(Config{Member: scriptedMembers{summed: x.summed, read: x.read, standing: x.standing}})
-		s := snapshotRead{reporter: r, attempt: attemptOn(t, "abc", x.next), last: endOf(math.MaxUint64)}
+		s := snapshotRead{scanner: r, attempt: attemptOn(t, "abc", x.next), last: endOf(math.MaxUint64)}
 		got := "none"
 		err := cmp.Or(s.compareSums(t.Context()), s.readConfirmed(t.Context()), s.readDisputed(t.Context()))
 		if err != nil {
@@ -111,7 +111,7 @@ func TestSumNeedsMajorityOfEachRange(t *testing.T) {
 	all := protocol.TokenRange{Last: math.MaxUint64}
 	for i, id := range c.replicaSetsAt("kv", all.Last)[0] {
 		c.answers[id] = &copyList{Standing: protocol.Standing{Holds: true}}
-		if got, want := c.confirms("kv", all, rangeEnds(c.layouts), nil, protocol.Sum{}), i == 2; got != want {
+		if got, want := c.confirms("kv", all, c.rangeEnds(), nil, protocol.Sum{}), i == 2; got != want {
 			t.Errorf("with %d of 4 members: got %t, want %t", i+1, got, want)
 		}
 	}
@@ -122,7 +122,7 @@ func TestSnapshotOfTooManyTypesIsRejected(t *testing.T) {
 	for i := range maxSavedTypes + 1 {
 		q.Types = append(q.Types, fmt.Sprint(i))
 	}
-	if _, err := new(Reporter).ReadChanges(t.Context(), q); !errors.Is(err, rpc.ErrRejected) {
+	if _, err := new(Scanner).ReadChanges(t.Context(), q); !errors.Is(err, rpc.ErrRejected) {
 		t.Errorf("got %v, want %v", err, rpc.ErrRejected)
 	}
 }

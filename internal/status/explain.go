@@ -1,4 +1,4 @@
-package report
+package status
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/engine/core"
+	"chainmail/internal/syncx"
 )
 
 // Explain helps to diagnose a key: it asks every member of the key's replica sets what it knows
@@ -26,7 +27,7 @@ func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explan
 	ids := slices.Concat(e.Replicas, e.Next, []string{e.Owner})
 	slices.Sort(ids)
 	ids = slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == "" })
-	return fanOut(ids, func(id string) admin.Explanation {
+	return syncx.FanOut(ids, func(id string) admin.Explanation {
 		x := admin.Explanation{Member: id}
 		err := r.requestJSON(ctx, id, kindExplain, payload, &x)
 		if m, _ := r.Log.Placement().Member(id); m.StoreMissing { // its answer is about an empty store

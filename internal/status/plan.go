@@ -1,4 +1,4 @@
-package report
+package status
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/store"
+	"chainmail/internal/syncx"
 	"chainmail/ring"
 )
 
@@ -74,7 +75,7 @@ func (r *Reporter) countAll(ctx context.Context, p *membership.Placement) (count
 	ctx, done := context.WithTimeout(ctx, countTimeout)
 	defer done()
 	counts = map[string]map[string]store.TypeCount{}
-	answers := fanOut(p.Base, func(m ring.Member) map[string]store.TypeCount {
+	answers := syncx.FanOut(p.Base, func(m ring.Member) map[string]store.TypeCount {
 		have := map[string]store.TypeCount{}
 		if record, _ := p.Member(m.ID); record.Down || r.requestJSON(ctx, m.ID, kindCount, nil, &have) != nil {
 			return nil

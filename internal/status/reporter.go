@@ -1,17 +1,9 @@
-// Package report provides introspection of a member and its cluster: member status, events and
-// metrics, where a key is and why its calls are blocked, the progress of a change, and estimates
-// of how much data a planned change would move.
-//
-// A Reporter reads the coordinator, the engine and the transport of its member, and changes
-// nothing. For data that only other members have, it sends requests to their Reporters, which
-// handle them in Answer.
-package report
+package status
 
 import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,17 +20,14 @@ import (
 	"chainmail/transport"
 )
 
-// Reporter answers questions about one member and its cluster: status, events, metrics and
-// listings of keys. It may be used from any goroutine.
+// Reporter answers questions about one member and its cluster: status, events and metrics.
+// It may be used from any goroutine.
 type Reporter struct {
 	Config
-	events       events
-	ages         ages
-	rings        atomic.Pointer[layouts] // cache for the most recently used placement
-	unresponsive sync.Map                // ID of a member that did not answer List -> time until which List may skip it
-	large        largeCopies
-	limits       atomic.Pointer[map[string]int]
-	listings     func() chan struct{} // returns the semaphore for clients' listings, sized at its first use
+	events events
+	ages   ages
+	rings  atomic.Pointer[layouts] // cache for the most recently used placement
+	limits atomic.Pointer[map[string]int]
 }
 
 // Config holds the parts of a member that a Reporter reads.
@@ -85,9 +74,6 @@ func (r *Reporter) ShowLimits(limits map[string]int) { r.limits.Store(&limits) }
 func New(c Config) *Reporter {
 	r := &Reporter{Config: c}
 	r.events.more = make(chan struct{})
-	r.listings = sync.OnceValue(func() chan struct{} {
-		return make(chan struct{}, max(r.Caller.Limits().QueuedBytes/calls.MaxPageBytes, 1))
-	})
 	return r
 }
 
@@ -96,12 +82,8 @@ const (
 	kindStatus   uint8 = 0x50 + iota // the answer is a MemberStatus
 	kindExplain                      // an explainRequest; the answer is an Explanation
 	kindCount                        // the answer is the number of keys and bytes that the member holds, by type
-	kindCopies                       // see list.go
-	kindCopy                         // see settle.go
 	kindActivity                     // the answer is an activity
 	kindIndexed                      // the name of a type, a slash and that of an index; the answer is an admin.IndexStatus
-	kindSums                         // see buckets.go
-	kindRanges                       // see buckets.go
 )
 
 // request sends a request to a member. If that is this member, it answers the request directly.
@@ -122,30 +104,11 @@ func (r *Reporter) requestJSON(ctx context.Context, member string, kind uint8, p
 	return json.Unmarshal(b, out)
 }
 
-// fanOut calls f concurrently for each element of list, and returns the results in the same order.
-func fanOut[A, B any](list []A, f func(A) B) []B {
-	out := make([]B, len(list))
-	var wg sync.WaitGroup
-	for i, a := range list {
-		wg.Go(func() { out[i] = f(a) })
-	}
-	wg.Wait()
-	return out
-}
-
 // Answer answers a request from the Reporter of any member, including this one.
 func (r *Reporter) Answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	switch kind {
 	case kindStatus:
 		return toJSON(r.localStatus(ctx))
-	case kindCopies:
-		return r.localCopies(ctx, payload)
-	case kindCopy:
-		return r.localCopy(ctx, payload)
-	case kindSums:
-		return r.localSums(ctx, payload)
-	case kindRanges:
-		return r.localRanges(ctx, payload)
 	case kindExplain:
 		var q explainRequest
 		if err := json.Unmarshal(payload, &q); err != nil {

@@ -1,0 +1,12 @@
+// Package scan reads many keys at once: listings, queries of indexes, undelivered messages, and backups.
+//
+// It activates no key. It asks all members for their copies, and takes a copy that a majority of its replicas
+// has. Only for a key whose replicas disagree, or that may have expired, does it ask the owner.
+//
+//	list.go                  listings and queries, and the rule for majorities
+//	settle.go                keys whose replicas disagree, and large copies
+//	snapshot.go, buckets.go  backups, which compare sums and read each copy from one replica
+//	messages.go              undelivered messages and dead letters
+//
+// A result is complete, or the call fails. A Scanner is safe for concurrent use.
+package scan
