@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"chainmail"
+
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
@@ -218,6 +220,46 @@ func TestPostponedCallIsNotStarved(t *testing.T) {
 		if got, want := <-number, 2*ticketsKept+2; got != want {
 			t.Errorf("got the number %d, want %d, after the handler that was running", got, want)
 		}
+	})
+}
+
+// Callers give up while their records are read. That must not fail the calls of others, nor their own repeats.
+func TestAbandonedCallsFailNoOtherCall(t *testing.T) {
+	const queuedBytes = 1 << 20
+	x := newTickets(actor.Options[steps]{})
+	large := actor.Handle(x.typ, "large", func(context.Context, *steps, actor.None) ([]byte, error) {
+		return make([]byte, queuedBytes/8), nil
+	})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Latency: 10 * time.Millisecond,
+			Config: func(_ int, c *chainmail.Config) { c.Limits.QueuedBytes = queuedBytes }})
+		x.wantEachOnce(t, "at first", c, 2*ticketsKept)
+		owner := c.Node(c.Owner("tickets", "k"))
+		callLarge := func(ctx context.Context, id int) error {
+			_, err := large.Ask(ctx, owner, "k", actor.None{}, rpc.WithIdempotencyKey(fmt.Sprint("large", id)))
+			return err
+		}
+		for id := range 8 {
+			must(0, callLarge(t.Context(), id))
+		}
+		time.Sleep(time.Second) // the outcomes move
+		for id := range 8 {
+			ctx, cancel := context.WithCancel(within(t, time.Hour))
+			time.AfterFunc(time.Millisecond, cancel)
+			_ = callLarge(ctx, id)
+		}
+		time.Sleep(time.Second) // the records are read
+		for id := range 2 * ticketsKept {
+			key := rpc.WithIdempotencyKey(fmt.Sprint(id))
+			must(x.take.Ask(t.Context(), owner, "k", 0, key))
+
+			key = rpc.WithIdempotencyKey(fmt.Sprint("impatient", id))
+			go x.take.Ask(within(t, 5*time.Millisecond), owner, "k", 0, key)
+			synctest.Wait()
+			must(x.take.Ask(t.Context(), owner, "k", 0, key))
+		}
+		time.Sleep(time.Minute)
+		must(0, callLarge(t.Context(), 0))
 	})
 }
 

@@ -27,11 +27,14 @@ const (
 	recordTimeout = protocol.DefaultTimeout
 	// batchWait is how long a move waits for the slowest records of a batch, before it asks for the next.
 	batchWait = 100 * time.Millisecond
-	// maxLookupAge is how long the result of a read is kept for a call that may have been canceled.
-	maxLookupAge = 10 * time.Minute
+	// maxLookupAge is how long the result of a read is kept for its call, which may have been canceled.
+	// A call that waits longer for a slow handler reads the record again.
+	maxLookupAge = 30 * time.Second
 	// Outcomes that were read from records, and that wait for their calls, may take
-	// 1/foundBytesFraction of Limits.QueuedBytes.
+	// 1/foundBytesFraction of Limits.QueuedBytes. Outcomes of up to smallOutcomeBytes are never refused.
+	// They cost about as much as their calls, and large ones must not lock them out.
 	foundBytesFraction = 4
+	smallOutcomeBytes  = 4 << 10
 )
 
 // records bounds what all actors of a member use for their records.
@@ -225,14 +228,15 @@ func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string) *foun
 		}
 		return found
 	}
-	ctx, cancel := context.WithTimeout(h.ctx, min(time.Duration(e.Deadline-e.Now), maxLookupAge))
+	// The call's deadline does not apply, because a repeat with a later one may wait for the same read.
+	ctx, cancel := context.WithTimeout(h.ctx, maxLookupAge)
 	l := &lookup{cancel: cancel}
 	all.byPage.Store(page, l)
 	actor, idempotencyKey := e.Key, e.IdempotencyKey
 	h.goUnlessClosed(func() {
 		found := h.readRecord(ctx, dedup.RecordKey(actor, page))
 		l.found.Store(found)
-		context.AfterFunc(ctx, func() { // the call has taken the result, or has timed out
+		context.AfterFunc(ctx, func() { // the call has taken the result, or the result is too old
 			all.byPage.CompareAndDelete(page, l)
 			h.records.foundBytes.Add(-int64(len(found.outcome)))
 		})
@@ -247,7 +251,7 @@ func (h *Host) readRecord(ctx context.Context, record protocol.Key) *foundOutcom
 	switch {
 	case err != nil:
 		return &foundOutcome{err: err}
-	case len(r.Body) > 0 && h.records.foundBytes.Load() > int64(h.cfg.Caller.Limits().QueuedBytes/foundBytesFraction):
+	case len(r.Body) > smallOutcomeBytes && h.records.foundBytes.Load() > int64(h.cfg.Caller.Limits().QueuedBytes/foundBytesFraction):
 		return &foundOutcome{err: errTooManyFound}
 	}
 	h.records.foundBytes.Add(int64(len(r.Body)))
