@@ -113,14 +113,18 @@ const (
 	attemptHeader = "Chainmail-Attempt"
 )
 
-// IdempotencyKey returns the key in the header Idempotency-Key of r, or "". It may be in quotes, as
-// the IETF draft writes it.
-func IdempotencyKey(r *http.Request) string {
+// IdempotencyKey returns the key in the header Idempotency-Key of r, or "" if there is no such header.
+// The key may be in quotes, as the IETF draft writes it. An empty header is rejected: it usually comes
+// from an unset variable, and its sender believes that a retry is safe.
+func IdempotencyKey(r *http.Request) (string, error) {
 	key := r.Header.Get(idHeader)
-	if n := len(key); n > 2 && key[0] == '"' && key[n-1] == '"' {
-		return key[1 : n-1]
+	if n := len(key); n >= 2 && key[0] == '"' && key[n-1] == '"' {
+		key = key[1 : n-1]
 	}
-	return key
+	if key == "" && len(r.Header.Values(idHeader)) > 0 {
+		return "", problem("bad-request", "the header %s is empty; send a key, or leave the header out", idHeader)
+	}
+	return key, nil
 }
 
 // readCallOptions sets the TTL and the idempotency key of the actor call c from the query and the
@@ -130,7 +134,10 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	if err != nil {
 		return err
 	}
-	c.IdempotencyKey = IdempotencyKey(r)
+	c.IdempotencyKey, err = IdempotencyKey(r)
+	if err != nil {
+		return err
+	}
 	attempt := r.Header.Get(attemptHeader)
 	if attempt == "" {
 		return nil

@@ -152,6 +152,7 @@ func TestStandardIdempotencyKey(t *testing.T) {
 	ask(`"first"`, `{"delta": 1}`, 200, `"sum":1}`)
 	ask("first", `{"delta":2}`, 409, "key-reused")
 	ask(strings.Repeat("x", 129), `{"delta":1}`, 422, "idempotency key of 129 bytes")
+	ask("", `{"delta":1}`, 400, "is empty")
 	c := NewClient([]string{h.URL}, "", nil)
 	defer c.Close()
 	if sum, err := c.Count(t.Context(), "c"); err != nil || sum != 101 {

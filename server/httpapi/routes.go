@@ -25,8 +25,12 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 		panic("httpapi: method " + m.Name() + " is private; authorize the request and call it in httpapi.JSON")
 	}
 	return JSON(func(r *http.Request, message schema.Unchecked) (json.RawMessage, error) {
+		idempotencyKey, err := api.IdempotencyKey(r)
+		if err != nil {
+			return nil, err
+		}
 		c := method.Call(r.PathValue("key"), message.RawMessage)
-		c.IdempotencyKey = api.IdempotencyKey(r)
+		c.IdempotencyKey = idempotencyKey
 		return method.AskJSON(r.Context(), calls.External(a), c)
 	})
 }
