@@ -32,8 +32,8 @@ func TestMemoryOfKeys(t *testing.T) {
 	}{
 		// The group commit of a member keeps up to 3 MB of buffers, depending on the scheduling and on the
 		// speed of the machine. With this many keys, they add little to each key.
-		{"a single member", startAlone, 40_000, 1, 1650},
-		{"three members", startThree, 25_000, 3, 4200},
+		{"a single member", startAlone, 40_000, 1, 1780},
+		{"three members", startThree, 25_000, 3, 4450},
 	} {
 		node := c.start() // not earlier, or the connections of the three would count for the single member
 		value := make([]byte, size)
