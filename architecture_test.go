@@ -38,9 +38,10 @@ const (
 // rows, so each of them can be read and tested without those after it.
 var layers = []layer{
 	{packages: "internal/binenc internal/descriptors internal/detector internal/logging internal/dns internal/plural " +
-		"internal/syncx internal/watchdog rpc"},
+		"internal/msgpack internal/syncx internal/watchdog rpc"},
+	{packages: "internal/peer"},
 	{packages: "ring", without: "* net", why: "the ring is pure, and knows nobody"},
-	{packages: "transport", without: "* " + raftAndStores, why: "it moves bytes"},
+	{packages: "transport", without: "rpc ring internal/peer " + raftAndStores, why: "it moves bytes"},
 	{packages: "internal/view internal/disk"},
 	{packages: "admin internal/rings internal/process internal/subcommand internal/pki internal/pki/certs"},
 	{packages: "internal/upgrade"},
@@ -53,7 +54,7 @@ var layers = []layer{
 	{packages: "engine", without: "transport " + raftAndStores,
 		why: "internal/member connects it to the transport and a store, and Raft is never in the path of a call"},
 	{packages: "coordinator/membership", without: "engine net " + raftAndStores, why: "the state of the Raft log is pure"},
-	{packages: "coordinator/msgpack"},
+	{packages: "coordinator/command"},
 	{packages: "coordinator/internal/raftstore"},
 	{packages: "coordinator", without: "engine transport", why: "internal/member connects them"},
 

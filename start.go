@@ -136,7 +136,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	n.caller.Placements = n.coord
 	n.reporter = status.New(status.Config{ID: n.id, Address: n.self.Address, Began: began, Log: n.coord, Engine: n.engine,
 		Transport: n.transport, Store: n.store, Logger: n.log, Member: n.self, Caller: n.caller, Host: n.host, TLS: n.tls})
-	n.scanner = scan.New(scan.Config{ID: n.id, Log: n.coord, Engine: n.engine, Store: n.store, Member: n.self,
+	n.scanner = scan.New(scan.Config{ID: n.id, Log: n.coord, Engine: n.engine, Store: n.store, Peers: n.self,
 		Caller: n.caller, Host: n.host})
 	n.reporter.ShowLimits(n.cfg.Limits.byName())
 	n.run()

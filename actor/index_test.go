@@ -22,7 +22,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -333,7 +333,7 @@ func wantOneDuplicate(t *testing.T, c *chainmailtest.Cluster, indexed int) {
 	t.Helper()
 	var got admin.IndexStatus
 	for ctx := within(t, time.Minute); got.Indexed != 3*(indexed+1) || !strings.Contains(got.Problem, "another key has it"); {
-		if !calls.Sleep(ctx, time.Second) {
+		if !syncx.Sleep(ctx, time.Second) {
 			t.Fatalf("with one duplicate, the status is %+v", got)
 		}
 		got = c.Node(0).Admin().Indexes(ctx)[2]

@@ -21,6 +21,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/member"
+	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -47,7 +48,7 @@ func newTickets(o actor.Options[steps]) tickets {
 		types: []actor.Registered{typ}, typ: typ,
 		take: actor.Handle(typ, "take", func(ctx context.Context, s *steps, d time.Duration) (ticket, error) {
 			if d > 0 {
-				calls.Sleep(ctx, d)
+				syncx.Sleep(ctx, d)
 			}
 			s.N++
 			return ticket{s.N, make([]byte, dedup.MaxKeptOutcomeBytes/ticketsKept)}, ctx.Err()

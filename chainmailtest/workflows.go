@@ -14,10 +14,10 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/due"
 	actors "chainmail/internal/actors/host"
 	"chainmail/internal/scan"
+	"chainmail/internal/syncx"
 )
 
 // clock is the clock that all members of a test cluster share. Cluster.Skip moves its time of day
@@ -61,7 +61,7 @@ func (c *Cluster) awaitIdle() (next time.Time) {
 	var before map[protocol.Key]string
 	began := time.Now()
 	c.until("workflows and durable messages are idle", func(ctx context.Context) error {
-		calls.Sleep(ctx, time.Since(began)/8) // listings are slow, so a long wait takes few
+		syncx.Sleep(ctx, time.Since(began)/8) // listings are slow, so a long wait takes few
 		stamps, dueAt, err := c.listIdleKeys(ctx)
 		if err == nil && (before == nil || !maps.Equal(stamps, before)) {
 			err = errors.New("keys are still being written")

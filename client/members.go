@@ -17,6 +17,7 @@ import (
 	"chainmail/engine/wire"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/dns"
+	"chainmail/internal/syncx"
 	"chainmail/transport"
 )
 
@@ -27,10 +28,10 @@ const (
 	// seedDelay is how long Dial waits for one seed before it also asks the next one. A healthy
 	// member usually answers sooner.
 	seedDelay = 250 * time.Millisecond
-	// Bounds of the exponential backoff after a member was unreachable.
-	minRetryPause = 10 * time.Millisecond
-	maxRetryPause = 500 * time.Millisecond
 )
+
+// retryBackoff is the pause after a member was unreachable.
+var retryBackoff = syncx.Backoff{First: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 
 // members routes a client's messages to the members of a cluster. It keeps the placement up to
 // date, to know the owner of each key.
@@ -118,7 +119,7 @@ func (m *members) Placement() *membership.Placement { return m.view.Load().Place
 // find asks the seeds for the placement, and then starts the goroutines that keep it up to date.
 // It retries until a seed answers, all seeds refuse this client, or ctx ends.
 func (m *members) find(ctx context.Context) error {
-	for pause := minRetryPause; ; pause = min(2*pause, maxRetryPause) {
+	for try := 0; ; try++ {
 		refusals, last := m.askSeeds(ctx)
 		if m.view.Load() != nil {
 			if err := m.checkOneCluster(ctx); err != nil {
@@ -133,7 +134,7 @@ func (m *members) find(ctx context.Context) error {
 		if refusals == len(m.seeds) {
 			return last
 		}
-		if !calls.Sleep(ctx, pause) {
+		if !syncx.Sleep(ctx, retryBackoff.Delay(try)) {
 			return cmp.Or(last, context.Cause(ctx))
 		}
 	}
@@ -284,17 +285,17 @@ func (m *members) adopt(b []byte) error {
 // follow long-polls the members round-robin for newer placements. Two goroutines run it, so that
 // updates still arrive while one of them waits for a hung member.
 func (m *members) follow(at int) {
-	for pause := minRetryPause; m.ctx.Err() == nil; at++ {
+	for try := 0; m.ctx.Err() == nil; at++ {
 		x := pollTarget(at, m.view.Load().Members, m.seeds)
 		if x.Down || m.avoids(x.ID) {
 			continue
 		}
 		if m.fetch(m.ctx, x.ID, x.Address) == nil {
-			pause = minRetryPause
+			try = 0
 			continue
 		}
-		calls.Sleep(m.ctx, pause)
-		pause = min(2*pause, maxRetryPause)
+		syncx.Sleep(m.ctx, retryBackoff.Delay(try))
+		try++
 	}
 }
 
@@ -434,12 +435,12 @@ func (m *members) avoid(id string) {
 // probe polls a member that is marked as unresponsive until it answers or leaves the placement. It
 // then clears the mark, so that the member gets messages again.
 func (m *members) probe(id string) {
-	for pause := minRetryPause; m.ctx.Err() == nil; pause = min(2*pause, maxRetryPause) {
+	for try := 0; m.ctx.Err() == nil; try++ {
 		x, listed := m.view.Load().Member(id)
 		if !listed || m.fetchAfter(m.ctx, calls.Seen{}, id, x.Address) == nil {
 			break
 		}
-		calls.Sleep(m.ctx, pause)
+		syncx.Sleep(m.ctx, retryBackoff.Delay(try))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

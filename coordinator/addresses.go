@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 )
 
 // Raft's configuration has an address for each server, and only a leader can change it. If most
@@ -111,7 +111,7 @@ func (c *proposer) releaseAddress(ctx context.Context, m membership.Member) erro
 		o.Address = placeholderAddress(o.ID)
 		types, _ := p.TypesOf(o)
 		r := membership.Register{Member: o, Seen: o.Incarnation, Starts: []uint64{o.Start, o.Nonce}, Types: types}
-		b, err := msgpack.EncodeCommand(membership.Command{At: time.Now().UnixMilli(), Register: &r})
+		b, err := command.Encode(membership.Command{At: time.Now().UnixMilli(), Register: &r})
 		if err == nil {
 			_, err = c.appendToLog(ctx, b)
 		}

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/internal/syncx"
+
 	"github.com/hashicorp/raft"
 )
 
@@ -79,26 +81,26 @@ func (c *rpcFilter) isConfirmedVoter(id string) bool {
 	})
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		fanOut(ctx, servers, c.statusOfServer, func(_ raft.Server, s Status, err error) {
-			if isTrusted(s, err) {
-				serverConfirms = serverConfirms || s.hasVoter(id)
-				serverHasLeader = serverHasLeader || s.LeaderAddr != ""
+		for _, r := range syncx.FanOut(ctx, servers, c.statusOfServer) {
+			if isTrusted(r.Value, r.Err) {
+				serverConfirms = serverConfirms || r.Value.hasVoter(id)
+				serverHasLeader = serverHasLeader || r.Value.LeaderAddr != ""
 			}
 			if serverConfirms {
-				done()
+				done() // the seeds need not be waited for either
 			}
-		})
+		}
 	})
 	seeds, err := c.seeds(ctx)
 	// DNS may not list all expected members yet.
 	seedIsSilent = err != nil || len(seeds.diagnostics) > 0 && len(seeds.addrs) < c.cfg.BootstrapExpect
-	fanOut(ctx, c.otherAddresses(seeds.addrs), c.statusAt, func(_ string, s Status, err error) {
-		seedIsSilent = seedIsSilent || err != nil && !nobodyListens(err)
-		if isTrusted(s, err) {
-			seedConfirms = seedConfirms || s.hasVoter(id)
-			seedHasState = seedHasState || s.HasState
+	for _, r := range syncx.FanOut(ctx, c.otherAddresses(seeds.addrs), c.statusAt) {
+		seedIsSilent = seedIsSilent || r.Err != nil && !nobodyListens(r.Err)
+		if isTrusted(r.Value, r.Err) {
+			seedConfirms = seedConfirms || r.Value.hasVoter(id)
+			seedHasState = seedHasState || r.Value.HasState
 		}
-	})
+	}
 	wg.Wait()
 	switch {
 	case serverConfirms:

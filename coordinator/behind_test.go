@@ -10,7 +10,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/msgpack"
 )
 
 // behind calls f while a leader has an old placement and has applied no entry of its term, as after
@@ -44,10 +44,10 @@ func TestVirtualTwinAtLeaderThatIsBehind(t *testing.T) {
 		l, id := c.leader(), c.follower().id
 		c.net.isolate(addrOf(id))
 		twin := claimRequest{ID: id, Address: "stray.test:1", Process: "twin", Empty: true}
-		for _, kind := range []uint8{KindClaim, KindJoin} {
+		for _, kind := range []uint8{RequestClaim.Kind, RequestJoin.Kind} {
 			q := msgpack.Marshal(joinRequest{twin, l.cfg.ClusterName, ""})
 			var err error
-			l.behind(&membership.Placement{}, func() { _, err = l.answer(c.ctx, kind, q) })
+			l.behind(&membership.Placement{}, func() { _, err = l.mux.Answer(c.ctx, kind, q) })
 			if !errors.Is(err, ErrTaken) {
 				c.t.Errorf("request %#x of a second process ends with %v", kind, err)
 			}
@@ -107,10 +107,10 @@ func TestVirtualListingAtLeaderThatIsBehind(t *testing.T) {
 		c.grown(names(3)...)
 		l, q := c.leader(), VerdictRequest{ClusterID: c.leader().ClusterID()}
 		var got VerdictAnswer
-		if l.behind(l.Placement(), func() { got = l.answerVerdict(c.ctx, q) }); got.IsCertain {
+		if l.behind(l.Placement(), func() { got = l.judge(c.ctx, q) }); got.IsCertain {
 			c.t.Errorf("before the log is applied: %+v", got)
 		}
-		if got = l.answerVerdict(c.ctx, q); !got.IsCertain {
+		if got = l.judge(c.ctx, q); !got.IsCertain {
 			c.t.Errorf("after the log is applied: %+v", got)
 		}
 	})

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/syncx"
 )
 
 // sleep waits for d. It returns early, with an error, if ctx ends or the coordinator is closed.
@@ -123,11 +123,11 @@ func (c *discovery) formedAt(ctx context.Context, found founderCheck) (id, addr 
 	statuses := maps.Clone(found.statuses)
 	if found.err == nil {
 		seeds, _ := c.seeds(ctx) // ignore lookup errors: the voters have answered
-		fanOut(ctx, c.otherAddresses(seeds.addrs), c.statusWithTimeout, func(addr string, s Status, err error) {
-			if err == nil && s.HasState {
-				statuses[addr] = s
+		for _, r := range syncx.FanOut(ctx, c.otherAddresses(seeds.addrs), c.statusWithTimeout) {
+			if r.Err == nil && r.Value.HasState {
+				statuses[r.Target] = r.Value
 			}
-		})
+		}
 	}
 	for _, addr := range sortedKeys(statuses) {
 		s := statuses[addr]
@@ -227,8 +227,7 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 		}
 		last = fmt.Errorf("%s: %w", addr, ErrNoLeader)
 		for range 2 { // follow one redirect to the leader
-			q := msgpack.Marshal(joinRequest{c.newClaimRequest(), c.cfg.ClusterName, clusterID})
-			s, err := decodeAnswer[Status](c.cfg.Requests.Request(ctx, addr, KindJoin, q))
+			s, err := RequestJoin.Call(ctx, c.at(addr), joinRequest{c.newClaimRequest(), c.cfg.ClusterName, clusterID})
 			if err != nil {
 				last = err
 				break
@@ -273,13 +272,13 @@ func (c *local) NotJoined() error {
 
 // admit handles a join request. The leader adds the member as a non-voter. Any other member
 // responds with its status, which names the leader.
-func (c *requestHandler) admit(ctx context.Context, q joinRequest) ([]byte, error) {
+func (c *requestHandler) admit(ctx context.Context, q joinRequest) (Status, error) {
 	if q.ClusterName != c.cfg.ClusterName {
-		return nil, fmt.Errorf("member %s belongs to cluster %q, but this is cluster %q: %w",
+		return Status{}, fmt.Errorf("member %s belongs to cluster %q, but this is cluster %q: %w",
 			q.ID, q.ClusterName, c.cfg.ClusterName, ErrWrongCluster)
 	}
 	if own := c.ClusterID(); q.ClusterID != "" && q.ClusterID != own {
-		return nil, fmt.Errorf("member %s wants to join cluster %s, but member %s belongs to %q: %w",
+		return Status{}, fmt.Errorf("member %s wants to join cluster %s, but member %s belongs to %q: %w",
 			q.ID, q.ClusterID, c.cfg.Self.ID, own, ErrWrongCluster)
 	}
 	// Followers record the address too: voters that have all moved need it to elect a leader.
@@ -290,42 +289,42 @@ func (c *requestHandler) admit(ctx context.Context, q joinRequest) ([]byte, erro
 	// that was checked. With a second call of Status, this member could be elected in between, and
 	// the gate would open without the checks below.
 	if s := c.Status(); s.State != "leader" {
-		return msgpack.Marshal(s), nil
+		return s, nil
 	}
 	// Wait for the cluster ID, because the joining member binds itself to the ID in the response.
 	for c.IsLeader() && c.Placement().ClusterID == "" {
 		if err := c.sleep(ctx, retryPause); err != nil {
-			return nil, err
+			return Status{}, err
 		}
 	}
 	// Raft needs a different address for each server.
 	for _, s := range c.servers() {
 		if string(s.Address) == q.Address && string(s.ID) != q.ID {
-			return nil, fmt.Errorf("member %s uses address %s, which belongs to member %s: %w",
+			return Status{}, fmt.Errorf("member %s uses address %s, which belongs to member %s: %w",
 				q.ID, q.Address, s.ID, ErrAddress)
 		}
 	}
 	if _, err := c.readLinearizable(ctx); err != nil { // a new leader may not list the member yet
-		return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
+		return Status{}, fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
 	// A process that has left or was replaced must not get a Raft server. Before its first call of
 	// Register, a process sends no start IDs, and cannot be judged.
 	if x := q.Store; len(x.Starts) > 0 && c.Placement().Verdict(x) != membership.MayRun {
-		return nil, fmt.Errorf("member %s, incarnation %x, start %x: %w", q.ID, x.Incarnation, x.Start, ErrRemoved)
+		return Status{}, fmt.Errorf("member %s, incarnation %x, start %x: %w", q.ID, x.Incarnation, x.Start, ErrRemoved)
 	}
 	if err := c.checkDuplicateProcess(ctx, q.claimRequest); err != nil {
-		return nil, err
+		return Status{}, err
 	}
 	if err := c.checkAdvertisedAddress(ctx, q.ID, q.Address); err != nil {
-		return nil, err
+		return Status{}, err
 	}
 	if err := c.checkClusterVersion(q.claimRequest); err != nil {
-		return nil, err
+		return Status{}, err
 	}
 	if err := c.addServer(q); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
+		return Status{}, fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
-	return msgpack.Marshal(c.Status()), nil
+	return c.Status(), nil
 }
 
 // addServer adds a member to the Raft group. A voter that joins with an empty Raft log has lost its

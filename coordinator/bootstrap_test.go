@@ -18,6 +18,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/peer"
 	"chainmail/internal/test/testenv"
 )
 
@@ -241,14 +242,19 @@ type silentAt struct {
 	addr string
 }
 
-func (s silentAt) Request(ctx context.Context, addr string, kind uint8, b []byte) ([]byte, error) {
-	if addr == s.addr {
-		<-ctx.Done()
+func (s silentAt) At(addr, member string) peer.Destination {
+	if member != "" {
+		return s.Requester.At(addr, member)
 	}
-	if err := ctx.Err(); err != nil {
-		return nil, err
+	return func(ctx context.Context, kind uint8, b []byte) ([]byte, error) {
+		if addr == s.addr {
+			<-ctx.Done()
+		}
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		return s.Requester.At(addr, member)(ctx, kind, b)
 	}
-	return s.Requester.Request(ctx, addr, kind, b)
 }
 
 // A silent address does not use up the time of the addresses after it.

@@ -10,7 +10,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/peer"
 )
 
 // claimRequest asks the leader whether a starting process may use a member ID, so that no two
@@ -28,6 +28,9 @@ type claimRequest struct {
 	Supports admin.Versions `json:"supports"`
 }
 
+// Subject implements peer.Subject.
+func (q claimRequest) Subject() string { return q.ID }
+
 func (c *Coordinator) newClaimRequest() claimRequest {
 	return claimRequest{ID: c.cfg.Self.ID, Address: c.cfg.Self.Address, Process: c.process, Store: *c.self.Load(),
 		Empty: !c.gate.isOpen(), Recovered: c.Placement().Recovered.Began(),
@@ -38,7 +41,7 @@ func (c *Coordinator) newClaimRequest() claimRequest {
 // another process already does. It does not wait for an election, so that the caller can ask for
 // its verdict before this member votes.
 func (c *Coordinator) claim(ctx context.Context) error {
-	_, err := c.leaderRequestOnce(ctx, KindClaim, msgpack.Marshal(c.newClaimRequest()))
+	_, err := RequestClaim.Call(ctx, c.leaderRequestOnce, c.newClaimRequest())
 	return err
 }
 
@@ -57,7 +60,7 @@ func (c *requestHandler) checkAdvertisedAddress(ctx context.Context, id, addr st
 	}
 	ctx, done := context.WithTimeout(ctx, timeout)
 	defer done()
-	if _, err := c.cfg.Requests.RequestAt(ctx, addr, id, KindStatus, nil); err != nil {
+	if _, err := RequestStatus.Call(ctx, c.cfg.Requests.At(addr, id), peer.None{}); err != nil {
 		return fmt.Errorf("member %s, address %s: %v; "+
 			"check the member's setting advertise, and that the leader can connect to it: %w",
 			id, addr, err, ErrNotFound)

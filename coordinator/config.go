@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/peer"
 	"chainmail/internal/upgrade"
 	"chainmail/internal/watchdog"
 	"chainmail/ring"
@@ -32,14 +33,13 @@ type Peer interface {
 
 // Requester sends requests to other members.
 type Requester interface {
-	// Request sends a request to the member at an address and returns its answer. An error that the
-	// other side's HandleRequest returned must match the same error here under errors.Is. ErrorCode
-	// and ErrorOf make that possible. If the peer's protocol or credentials do not fit, the error
-	// must match ErrHandshake.
-	Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error)
-	// RequestAt is like Request, but fails without sending the request unless the peer at addr is
-	// the given member.
-	RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error)
+	// At returns the destination for the process at an address. Unless member is "", a request fails without
+	// being sent if that process is another member.
+	//
+	// An error that the other side's HandleRequest returned must match the same error here under errors.Is.
+	// ErrorCode and ErrorOf make that possible. If member is "" and the peer's protocol or credentials do not
+	// fit, the error must match ErrHandshake.
+	At(addr, member string) peer.Destination
 }
 
 // Node is the interface through which a Coordinator calls the rest of its member, to announce the

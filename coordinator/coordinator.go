@@ -131,6 +131,7 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	c.leader = &leader{local: l, discovery: d, proposer: c.proposer, nudge: make(chan struct{}, 1)}
 	c.requestHandler = &requestHandler{local: l, discovery: d, proposer: c.proposer,
 		comparison: c.comparison, prover: c.prover, leader: c.leader}
+	c.addHandlers()
 	c.health.init(l)
 	c.wg.Go(c.accept)
 	c.wg.Go(c.lead)

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 	"chainmail/internal/disk"
 )
 
@@ -76,9 +75,9 @@ func (c *comparison) digestHere(revision uint64) digestAnswer {
 // answerDigest returns the digest of this member's placement to another member that checks for
 // divergence. If the digests differ, this member investigates too, because it may be the broken
 // one.
-func (c *comparison) answerDigest(q digestRequest) digestAnswer {
+func (c *comparison) answerDigest(_ context.Context, q digestRequest) (digestAnswer, error) {
 	if q.ClusterID != c.Placement().ClusterID {
-		return digestAnswer{Member: c.cfg.Self.ID}
+		return digestAnswer{Member: c.cfg.Self.ID}, nil
 	}
 	a := c.digestHere(q.Revision)
 	// A member that is counting digests already knows of the mismatch.
@@ -86,7 +85,7 @@ func (c *comparison) answerDigest(q digestRequest) digestAnswer {
 	if differs && !q.Counting {
 		c.requestDigestCount(q.Revision)
 	}
-	return a
+	return a, nil
 }
 
 func (c *comparison) requestDigestCount(revision uint64) {
@@ -158,7 +157,7 @@ func (c *comparison) newDigestRequest(mine digestAnswer) digestRequest {
 func (c *comparison) askDigest(addr string, q digestRequest) (digestAnswer, error) {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
-	return decodeAnswer[digestAnswer](c.cfg.Requests.Request(ctx, addr, KindDigest, msgpack.Marshal(q)))
+	return RequestDigest.Call(ctx, c.at(addr), q)
 }
 
 // countDigests finds out who is wrong after placements were found to differ at a revision. It asks

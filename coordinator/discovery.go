@@ -5,13 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"chainmail/internal/dns"
+	"chainmail/internal/peer"
+	"chainmail/internal/syncx"
 )
 
 // discovery finds the other members and asks them for their status. It works without a leader, and
@@ -40,21 +41,24 @@ func (c *discovery) otherAddresses(addrs []string) []string {
 	return slices.DeleteFunc(unique(addrs), func(a string) bool { return a == c.cfg.Self.Address })
 }
 
+// at returns the destination for whichever process listens at an address.
+func (c *local) at(addr string) peer.Destination { return c.cfg.Requests.At(addr, "") }
+
 // toLeader sends a request to the leader. If this member knows no leader, it asks the other
 // members. It then relays the request through the member that knew the leader, because it may be
 // unable to reach the leader directly.
 func (c *discovery) toLeader(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	if addr, _ := c.raft.LeaderWithID(); addr != "" && string(addr) != c.cfg.Self.Address {
-		return c.cfg.Requests.Request(ctx, string(addr), kind, payload)
+		return c.at(string(addr))(ctx, kind, payload)
 	}
 	leader, via, err := c.askForLeader(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if via == leader {
-		return c.cfg.Requests.Request(ctx, leader, kind, payload)
+		return c.at(leader)(ctx, kind, payload)
 	}
-	return c.cfg.Requests.Request(ctx, via, KindPass, append([]byte{kind}, payload...))
+	return RequestRelay.Call(ctx, c.at(via), RelayedRequest{kind, payload})
 }
 
 // askForLeader asks all known members for the leader's address. It asks them concurrently, because
@@ -64,33 +68,26 @@ func (c *discovery) toLeader(ctx context.Context, kind uint8, payload []byte) ([
 func (c *discovery) askForLeader(ctx context.Context) (leader, via string, err error) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer done()
-	var removed error
-	fanOut(ctx, c.knownAddresses(), c.statusAt, func(addr string, s Status, err error) {
+	err = ErrNoLeader
+	for _, r := range syncx.FanOut(ctx, c.knownAddresses(), c.statusAt) {
+		s := r.Value
 		// A member that names this one as the leader is out of date.
-		knowsLeader := err == nil && c.isOwn(s) && s.LeaderAddr != "" && s.LeaderAddr != c.cfg.Self.Address
+		knowsLeader := r.Err == nil && c.isOwn(s) && s.LeaderAddr != "" && s.LeaderAddr != c.cfg.Self.Address
 		// The leader of a log that a recovery has replaced must not decide about this member.
 		hasOlderLog := s.Recovered.Began() < c.Placement().Recovered.Began()
 		switch {
-		case errors.Is(err, ErrRemoved):
-			removed = err
-		case leader == "" && knowsLeader && !hasOlderLog:
-			leader = s.LeaderAddr
-			via = addr
-			done()
+		case errors.Is(r.Err, ErrRemoved):
+			err = r.Err
+		case knowsLeader && !hasOlderLog:
+			return s.LeaderAddr, r.Target, nil
 		}
-	})
-	switch {
-	case leader != "":
-		return leader, via, nil
-	case removed != nil:
-		return "", "", removed
 	}
-	return "", "", ErrNoLeader
+	return "", "", err
 }
 
 // statusAt returns the status of the member at an address.
 func (c *discovery) statusAt(ctx context.Context, addr string) (Status, error) {
-	return decodeAnswer[Status](c.cfg.Requests.Request(ctx, addr, KindStatus, nil))
+	return RequestStatus.Call(ctx, c.at(addr), peer.None{})
 }
 
 // statusOf requests the status at several addresses, skipping this member's own, and returns the
@@ -103,20 +100,20 @@ func (c *discovery) statusOf(ctx context.Context, addrs []string) (map[string]St
 	statuses := map[string]Status{}
 	errs := map[string]error{}
 	var rest *time.Timer
-	fanOut(ctx, c.otherAddresses(addrs), c.statusAt, func(addr string, s Status, err error) {
-		if err == nil && s.ClusterName != c.cfg.ClusterName {
-			err = fmt.Errorf("member %s at %s belongs to cluster %q: %w",
-				s.Member, addr, s.ClusterName, ErrWrongCluster)
+	for _, r := range syncx.FanOut(ctx, c.otherAddresses(addrs), c.statusAt) {
+		addr, s := r.Target, r.Value
+		switch {
+		case r.Err != nil:
+			errs[addr] = r.Err
+		case s.ClusterName != c.cfg.ClusterName:
+			errs[addr] = fmt.Errorf("member %s at %s belongs to cluster %q: %w", s.Member, addr, s.ClusterName, ErrWrongCluster)
+		default:
+			statuses[addr] = s
+			if s.HasState && s.LeaderAddr != "" && rest == nil {
+				rest = time.AfterFunc(straggleTimeout, done)
+			}
 		}
-		if err != nil {
-			errs[addr] = err
-			return
-		}
-		statuses[addr] = s
-		if s.HasState && s.LeaderAddr != "" && rest == nil {
-			rest = time.AfterFunc(straggleTimeout, done)
-		}
-	})
+	}
 	if rest != nil {
 		rest.Stop()
 	}
@@ -140,33 +137,16 @@ func (c *discovery) statusWithTimeout(ctx context.Context, addr string) (Status,
 func (c *discovery) statusOfServer(ctx context.Context, s raft.Server) (Status, error) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer done()
-	return decodeAnswer[Status](c.cfg.Requests.RequestAt(ctx, string(s.Address), string(s.ID), KindStatus, nil))
+	return RequestStatus.Call(ctx, c.cfg.Requests.At(string(s.Address), string(s.ID)), peer.None{})
 }
 
 // askVoters returns the status of each other voter that answers, by its id.
 func (c *discovery) askVoters() map[string]Status {
 	out := map[string]Status{}
-	fanOut(c.ctx, c.otherVoters(), c.statusOfServer, func(v raft.Server, s Status, err error) {
-		if err == nil {
-			out[string(v.ID)] = s
+	for _, r := range syncx.FanOut(c.ctx, c.otherVoters(), c.statusOfServer) {
+		if r.Err == nil {
+			out[string(r.Target.ID)] = r.Value
 		}
-	})
-	return out
-}
-
-// fanOut calls ask for all targets concurrently, and waits for them. It passes each result to
-// collect as soon as it arrives, one at a time.
-func fanOut[T, R any](ctx context.Context, targets []T, ask func(context.Context, T) (R, error),
-	collect func(T, R, error)) {
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, target := range targets {
-		wg.Go(func() {
-			r, err := ask(ctx, target)
-			mu.Lock()
-			defer mu.Unlock()
-			collect(target, r, err)
-		})
 	}
-	wg.Wait()
+	return out
 }

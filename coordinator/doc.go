@@ -16,14 +16,13 @@
 //
 //	Raft and its workarounds
 //	  raft.go, fsm.go, propose.go     start Raft, apply its entries, and propose commands
-//	  internal/raftstore/, msgpack/   the log on disk, and the encoding of entries
+//	  internal/raftstore/, command/   the log on disk, and the encoding of entries
 //	  rpcfilter.go, authorize.go,     keep out RPCs that would crash Raft or undo a vote
 //	  validate.go, gate.go
 //	  election.go, redial.go,         quick elections, and peers that are down or have moved
 //	  addresses.go, noleader.go
 //	  digest.go                       detects members whose placements differ
-//	  requests.go, permissions.go,    requests between members, and who may make them
-//	  ratelimit.go, proof.go
+//	  requests.go, ratelimit.go       requests between members, and who may make them
 //	Forming and joining
 //	  seeds.go, discovery.go          find the other members
 //	  bootstrap.go, founders.go,      form a cluster, or join one

@@ -9,6 +9,8 @@ import (
 	"net"
 	"strconv"
 	"time"
+
+	"chainmail/internal/syncx"
 )
 
 // The first entry of the Raft log lists the first voters, the founders. Only a majority of them can
@@ -61,14 +63,15 @@ func (c *discovery) checkFounders(ctx context.Context, voters map[string]string,
 	out := founderCheck{advertised: maps.Clone(voters), statuses: map[string]Status{}}
 	errs := map[string]error{}
 	check := func(ctx context.Context, id string) (Status, error) { return c.checkFounder(ctx, id, voters[id]) }
-	fanOut(ctx, sortedKeys(voters), check, func(id string, s Status, err error) {
+	for _, r := range syncx.FanOut(ctx, sortedKeys(voters), check) {
+		id, s := r.Target, r.Value
 		out.statuses[voters[id]] = s
 		out.anyHasState = out.anyHasState || s.HasState
-		errs[id] = err
-		if err == nil {
+		errs[id] = r.Err
+		if r.Err == nil {
 			out.advertised[id] = s.Address
 		}
-	})
+	}
 	for _, id := range sortedKeys(errs) {
 		if errors.Is(errs[id], ErrWrongVoter) {
 			out.err = errs[id]

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/admin"
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 )
 
 // fsm is the raft.FSM. It applies committed entries and publishes each new placement to the
@@ -46,7 +46,7 @@ func (f *fsm) Apply(l *raft.Log) any {
 	if f.isTooOld.Load() { // an earlier entry was not applied, so this one would give a wrong result
 		return membership.Result{Code: membership.CodeVersion}
 	}
-	c, err := msgpack.DecodeCommand(l.Data)
+	c, err := command.Decode(l.Data)
 	if err != nil && !errors.Is(err, membership.ErrVersion) {
 		// Other members may have applied this entry, so skipping it could make this one diverge.
 		panic(fmt.Sprintf("coordinator: log entry %d of term %d: %v", l.Index, l.Term, err))

@@ -17,7 +17,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/msgpack"
 	"chainmail/internal/upgrade"
 )
 
@@ -104,7 +104,7 @@ func TestNeverRegistered(t *testing.T) {
 		c.net.host("stranger.test:1").serve(lead.Coordinator) // somebody answers there
 		q := msgpack.Marshal(joinRequest{claimRequest{ID: "stranger", Address: "stranger.test:1",
 			Process: "p", Empty: true, Supports: upgrade.Supported()}, lead.cfg.ClusterName, ""})
-		if _, err := lead.HandleRequest(c.ctx, "stranger", KindJoin, q); err != nil || !c.lists("stranger") {
+		if _, err := lead.HandleRequest(c.ctx, "stranger", RequestJoin.Kind, q); err != nil || !c.lists("stranger") {
 			c.t.Fatalf("the stranger was not let in: %v", err)
 		}
 		c.pass(2 * registerGrace)

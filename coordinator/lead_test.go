@@ -311,7 +311,7 @@ func TestLostAnswer(t *testing.T) {
 		f := c.members["d"]
 		lost := 0 // guarded by the network
 		c.net.loseAnswers(func(from, _ string, kind uint8) bool {
-			if from == addrOf("d") && kind == KindPropose && lost < 2 {
+			if from == addrOf("d") && kind == RequestPropose.Kind && lost < 2 {
 				lost++
 				return true
 			}
@@ -323,7 +323,7 @@ func TestLostAnswer(t *testing.T) {
 		if p := c.leaderPlacement(); p.Running == nil || p.Running.ID != ch.ID || len(p.History) != before {
 			t.Errorf("after lost answers: running %+v, %d changes have ended", p.Running, len(p.History)-before)
 		}
-		c.net.loseAnswers(func(from, _ string, kind uint8) bool { return from == addrOf("d") && kind == KindPropose })
+		c.net.loseAnswers(func(from, _ string, kind uint8) bool { return from == addrOf("d") && kind == RequestPropose.Kind })
 		ctx, done := context.WithTimeout(c.ctx, 3*testHeartbeat)
 		defer done()
 		err := f.SetLimits(ctx, membership.Limits{Rate: 9})

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"chainmail/internal/peer"
 )
 
 var errCut = errors.New("no way there")
@@ -228,11 +230,13 @@ func (h *host) Close() error {
 	return nil
 }
 
-func (h *host) RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error) {
-	if to, err := h.n.way(h.addr, addr); err == nil && to.member != member {
-		return nil, fmt.Errorf("wanted %s at %s, %s is there: %w", member, addr, to.member, errCut)
+func (h *host) At(addr, member string) peer.Destination {
+	return func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+		if to, err := h.n.way(h.addr, addr); err == nil && member != "" && to.member != member {
+			return nil, fmt.Errorf("wanted %s at %s, %s is there: %w", member, addr, to.member, errCut)
+		}
+		return h.Request(ctx, addr, kind, payload)
 	}
-	return h.Request(ctx, addr, kind, payload)
 }
 
 // Request behaves like the real transport: errors arrive as their code and text.

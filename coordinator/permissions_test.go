@@ -6,8 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/msgpack"
 	"chainmail/internal/upgrade"
 )
 
@@ -22,17 +23,17 @@ func TestStrangersOnlyJoin(t *testing.T) {
 		t.Cleanup(func() { h.Close() })
 		before := c.leaderPlacement().Revision
 		encode := func(cmd membership.Command) []byte {
-			b, err := msgpack.EncodeCommand(cmd)
+			b, err := command.Encode(cmd)
 			if err != nil {
 				t.Fatal(err)
 			}
-			return b
+			return msgpack.Marshal(b)
 		}
 		refused := func(what string, kind uint8, payload []byte) {
 			t.Helper()
 			for _, m := range c.members {
 				_, direct := h.Request(c.ctx, addrOf(m.id), kind, payload)
-				_, passed := h.Request(c.ctx, addrOf(m.id), KindPass, append([]byte{kind}, payload...))
+				_, passed := h.Request(c.ctx, addrOf(m.id), RequestRelay.Kind, msgpack.Marshal(RelayedRequest{kind, payload}))
 				if !errors.Is(direct, ErrUnlisted) || !errors.Is(passed, ErrUnlisted) {
 					t.Errorf("%s to %s: %v; passed on: %v", what, m.id, direct, passed)
 				}
@@ -54,22 +55,23 @@ func TestStrangersOnlyJoin(t *testing.T) {
 			default:
 				f.Set(reflect.New(f.Type().Elem()))
 			}
-			refused("a command with "+reflect.TypeFor[membership.Command]().Field(i).Name, KindPropose, encode(cmd))
+			refused("a command with "+reflect.TypeFor[membership.Command]().Field(i).Name, RequestPropose.Kind, encode(cmd))
 		}
-		for kind, q := range map[uint8]any{KindJoin: joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default", ""},
-			KindClaim: claimRequest{ID: "a"}, KindVerdict: membership.Process{ID: "a"}} {
+		for kind, q := range map[uint8]any{
+			RequestJoin.Kind:  joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default", ""},
+			RequestClaim.Kind: claimRequest{ID: "a"}, RequestVerdict.Kind: membership.Process{ID: "a"}} {
 			b := msgpack.Marshal(q)
 			refused("a request in the name of a", kind, b)
 		}
 		join := msgpack.Marshal(joinRequest{claimRequest{ID: "b", Address: addrOf("a")}, "default", ""})
-		if _, err := c.leader().HandleRequest(c.ctx, "a", KindJoin, join); err == nil ||
-			!strings.Contains(err.Error(), "under its own id") {
+		if _, err := c.leader().HandleRequest(c.ctx, "a", RequestJoin.Kind, join); err == nil ||
+			!strings.Contains(err.Error(), "only from a member about itself") {
 			t.Errorf("a member joins as another one: %v", err)
 		}
 		if p := c.leaderPlacement(); p.Revision != before {
 			t.Errorf("the placement went from revision %d to %d", before, p.Revision)
 		}
-		if _, err := h.Request(c.ctx, addrOf(c.leader().id), KindPropose, encode(membership.Command{Register: own})); err != nil {
+		if _, err := h.Request(c.ctx, addrOf(c.leader().id), RequestPropose.Kind, encode(membership.Command{Register: own})); err != nil {
 			t.Errorf("it cannot register: %v", err)
 		}
 		if _, listed := c.leaderPlacement().Member("stranger"); !listed {
@@ -90,11 +92,11 @@ func TestAddressesAreNotTaken(t *testing.T) {
 			join := msgpack.Marshal(joinRequest{claimRequest{ID: "stranger",
 				Address: addr, Process: "p", Empty: true}, c.leader().cfg.ClusterName, ""})
 			m := membership.Member{ID: "stranger", Incarnation: 7, Address: addr, Weight: 1, Supports: upgrade.Supported()}
-			register, err := msgpack.EncodeCommand(membership.Command{Register: &membership.Register{Member: m}})
+			register, err := command.Encode(membership.Command{Register: &membership.Register{Member: m}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			for kind, q := range map[uint8][]byte{KindJoin: join, KindPropose: register} {
+			for kind, q := range map[uint8][]byte{RequestJoin.Kind: join, RequestPropose.Kind: msgpack.Marshal(register)} {
 				if _, err := h.Request(c.ctx, addrOf(c.leader().id), kind, q); !errors.Is(err, ErrNotFound) ||
 					!strings.Contains(err.Error(), "member stranger") {
 					t.Errorf("request of kind %#x with address %s: %v", kind, addr, err)

@@ -3,14 +3,13 @@ package coordinator
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/syncx"
 )
 
 // Members also send each other placements outside Raft, because the Raft log may reach some of
@@ -47,11 +46,7 @@ func (c *prover) proofWait() time.Duration { return 2*c.cfg.commitTimeout + 100*
 // because the responder may wait that long for the placement before it answers.
 func (c *prover) proofTimeout() time.Duration { return c.proofWait() + 200*time.Millisecond }
 
-func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error) {
-	var q proofRequest
-	if err := msgpack.Unmarshal(payload, &q); err != nil {
-		return nil, fmt.Errorf("proof request: %w", err)
-	}
+func (c *prover) answerProof(ctx context.Context, q proofRequest) (proofAnswer, error) {
 	w := c.Watch()
 	defer w.Close()
 	limit := time.NewTimer(c.proofWait())
@@ -60,14 +55,14 @@ func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error
 		select {
 		case p := <-w.C():
 			if p.Revision >= q.Revision {
-				return msgpack.Marshal(proofAnswer{c.digestAt(q.Revision), c.IsLeader()}), nil
+				return proofAnswer{c.digestAt(q.Revision), c.IsLeader()}, nil
 			}
 		case <-limit.C:
-			return msgpack.Marshal(proofAnswer{}), nil
+			return proofAnswer{}, nil
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return proofAnswer{}, ctx.Err()
 		case <-c.ctx.Done():
-			return nil, ErrClosed
+			return proofAnswer{}, ErrClosed
 		}
 	}
 }
@@ -124,12 +119,12 @@ func (c *prover) serversToAsk(ctx context.Context) (servers []raft.Server) {
 	defer done()
 	last := uint64(0)
 	seeds, _ := c.seeds(ctx) // ignore lookup errors, and ask the seeds that resolved
-	fanOut(ctx, seeds.addrs, c.statusAt, func(_ string, s Status, err error) {
-		if err == nil && c.isOwn(s) && s.Applied > last {
+	for _, r := range syncx.FanOut(ctx, seeds.addrs, c.statusAt) {
+		if s := r.Value; r.Err == nil && c.isOwn(s) && s.Applied > last {
 			last = s.Applied
 			servers = raftServers(s.Servers)
 		}
-	})
+	}
 	return servers
 }
 
@@ -139,13 +134,13 @@ func (c *prover) serversToAsk(ctx context.Context) (servers []raft.Server) {
 func (c *prover) poll(ctx context.Context, servers []raft.Server, revision uint64, digest []byte) (yes, no int) {
 	ctx, done := context.WithTimeout(ctx, c.proofTimeout())
 	defer done()
-	q := msgpack.Marshal(proofRequest{revision})
 	ask := func(ctx context.Context, s raft.Server) (proofAnswer, error) {
-		return decodeAnswer[proofAnswer](c.cfg.Requests.RequestAt(ctx, string(s.Address), string(s.ID), KindProof, q))
+		return RequestProof.Call(ctx, c.cfg.Requests.At(string(s.Address), string(s.ID)), proofRequest{revision})
 	}
 	unreachable := func(s raft.Server) bool { return c.cfg.Peers != nil && c.cfg.Peers.Apart(string(s.ID)) }
 	reachable := slices.DeleteFunc(slices.Clone(servers), unreachable)
-	fanOut(ctx, reachable, ask, func(_ raft.Server, a proofAnswer, err error) {
+	for _, r := range syncx.FanOut(ctx, reachable, ask) {
+		a, err := r.Value, r.Err
 		switch confirmed := len(a.Digest) > 0 && bytes.Equal(a.Digest, digest); {
 		case err != nil: // silence is no denial
 		case confirmed && a.Leads:
@@ -156,6 +151,6 @@ func (c *prover) poll(ctx context.Context, servers []raft.Server, revision uint6
 		default:
 			no++
 		}
-	})
+	}
 	return yes, no
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/admin"
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 )
 
 const (
@@ -33,7 +33,7 @@ type proposer struct {
 // commands are safe to retry, so propose retries until the result is known or ctx ends.
 func (c *proposer) propose(ctx context.Context, cmd membership.Command) (membership.Result, error) {
 	cmd.At = time.Now().UnixMilli()
-	b, err := msgpack.EncodeCommand(cmd)
+	b, err := command.Encode(cmd)
 	if err != nil { // the caller's input is too large, or is not UTF-8
 		r := membership.Result{Code: membership.CodeInvalid, Text: err.Error()}
 		return r, refusal(r)
@@ -79,7 +79,7 @@ func (c *proposer) proposeOnce(ctx context.Context, b []byte) (membership.Result
 	}
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
 	defer done()
-	return decodeAnswer[membership.Result](c.toLeader(ctx, KindPropose, b))
+	return RequestPropose.Call(ctx, c.toLeader, b)
 }
 
 func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Result, error) {
@@ -93,7 +93,7 @@ func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Re
 			return r, nil
 		}
 	}
-	switch cmd, err := msgpack.DecodeCommand(b); {
+	switch cmd, err := command.Decode(b); {
 	case err != nil:
 	case cmd.Register != nil:
 		if err := c.releaseAddress(ctx, cmd.Register.Member); err != nil {
@@ -149,7 +149,7 @@ func (c *proposer) resultWithoutEntry(ctx context.Context, b []byte) (membership
 	if !ok {
 		return membership.Result{}, false
 	}
-	cmd, err := msgpack.DecodeCommand(b)
+	cmd, err := command.Decode(b)
 	if err != nil {
 		return membership.Result{}, false
 	}
@@ -171,7 +171,7 @@ func (c *proposer) readLinearizable(ctx context.Context) (*membership.Placement,
 	}
 	// An empty command acts as a barrier: it changes nothing, but is applied after all earlier
 	// entries.
-	nothing, err := msgpack.EncodeCommand(membership.Command{})
+	nothing, err := command.Encode(membership.Command{})
 	if err == nil {
 		_, err = c.appendToLog(ctx, nothing)
 	}

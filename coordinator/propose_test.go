@@ -15,6 +15,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/msgpack"
+	"chainmail/internal/peer"
 )
 
 // hang stops the main loop of a leader's Raft for a time, as a write to a hanging disk does. That
@@ -136,11 +138,16 @@ type banned struct {
 	isBanned atomic.Bool
 }
 
-func (b *banned) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error) {
-	if b.isBanned.Load() {
-		return nil, ErrRemoved
+func (b *banned) At(addr, member string) peer.Destination {
+	if member != "" {
+		return b.Requester.At(addr, member)
 	}
-	return b.Requester.Request(ctx, addr, kind, payload)
+	return func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+		if b.isBanned.Load() {
+			return nil, ErrRemoved
+		}
+		return b.Requester.At(addr, member)(ctx, kind, payload)
+	}
 }
 
 // A member that knows no leader relays its requests through another one, which may just have left.
@@ -154,7 +161,8 @@ func TestVirtualRelayThatWasRemoved(t *testing.T) {
 		}, "a", "b", "c")
 		relay := c.follower()
 		requesters[relay.id].isBanned.Store(true)
-		_, err := relay.HandleRequest(c.ctx, c.leader().id, KindPass, []byte{KindPlacement})
+		_, err := relay.HandleRequest(c.ctx, c.leader().id, RequestRelay.Kind,
+			msgpack.Marshal(RelayedRequest{RequestPlacement.Kind, msgpack.Marshal(peer.None{})}))
 		if errors.Is(err, ErrRemoved) || !notAppended(err) {
 			c.t.Errorf("got %v, want an error after which the sender retries", err)
 		}

@@ -16,9 +16,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 	"chainmail/internal/upgrade"
 	"chainmail/internal/watchdog"
 	"chainmail/ring"
@@ -104,7 +104,7 @@ func TestNewTermBesideWrites(t *testing.T) {
 					return
 				default:
 				}
-				b, err := msgpack.EncodeCommand(
+				b, err := command.Encode(
 					membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: int64(i<<20 + n)}}})
 				if err != nil {
 					t.Error(err)
@@ -219,7 +219,7 @@ func TestRepairLog(t *testing.T) {
 // entry is a log entry with a new transfer rate.
 func entry(t *testing.T, rate int64) *raft.Log {
 	t.Helper()
-	b, err := msgpack.EncodeCommand(membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: rate}}})
+	b, err := command.Encode(membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: rate}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -303,7 +303,7 @@ func TestLaterVersionStops(t *testing.T) {
 	t.Parallel()
 	newer := upgrade.Supported()
 	apply := func(f *fsm, c membership.Command) any {
-		b, err := msgpack.EncodeCommand(c)
+		b, err := command.Encode(c)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,8 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/msgpack"
 )
 
 func TestCommandLimiter(t *testing.T) {
@@ -54,19 +55,20 @@ func TestCommandsOfOneMemberAreBounded(t *testing.T) {
 				others = append(others, id)
 			}
 		}
-		b, err := msgpack.EncodeCommand(membership.Command{Limits: &membership.LimitsCommand{}})
+		b, err := command.Encode(membership.Command{Limits: &membership.LimitsCommand{}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("the flood is refused", func() bool {
 			for range commandBurst {
-				if _, err := lead.HandleRequest(c.ctx, others[0], KindPass, []byte{KindLast}); errors.Is(err, ErrBusy) {
+				_, err := lead.HandleRequest(c.ctx, others[0], RequestRelay.Kind, msgpack.Marshal(RelayedRequest{}))
+				if errors.Is(err, ErrBusy) {
 					return true
 				}
 			}
 			return false
 		})
-		if _, err := lead.HandleRequest(c.ctx, others[1], KindPropose, b); err != nil {
+		if _, err := lead.HandleRequest(c.ctx, others[1], RequestPropose.Kind, msgpack.Marshal(b)); err != nil {
 			t.Errorf("another member is refused: %v", err)
 		}
 	})

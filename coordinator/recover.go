@@ -17,9 +17,11 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/admin"
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/peer"
+	"chainmail/internal/syncx"
 )
 
 // If a majority of the voters is lost permanently, there is no leader, and only a leader could
@@ -100,7 +102,7 @@ func (c *requestHandler) replayLog() (p membership.Placement, last raft.Log, err
 		}
 		last = l
 		if l.Type == raft.LogCommand { // Raft's own entries do not change the placement
-			cmd, err := msgpack.DecodeCommand(l.Data)
+			cmd, err := command.Decode(l.Data)
 			if err != nil {
 				return p, last, fmt.Errorf("log entry %d: %w", l.Index, err)
 			}
@@ -110,7 +112,7 @@ func (c *requestHandler) replayLog() (p membership.Placement, last raft.Log, err
 	return p, last, nil
 }
 
-func (c *requestHandler) readSurvivorState(ctx context.Context) (survivor, error) {
+func (c *requestHandler) readSurvivorState(ctx context.Context, _ peer.None) (survivor, error) {
 	p, last, err := c.replayLog()
 	if err != nil {
 		return survivor{}, fmt.Errorf("read the log of member %s: %w", c.cfg.Self.ID, err)
@@ -129,7 +131,7 @@ func (c *requestHandler) readSurvivorState(ctx context.Context) (survivor, error
 // collectSurvivors asks this member and all known members what is left of their Raft state, for a
 // recovery. It returns the answers sorted by member ID.
 func (c *requestHandler) collectSurvivors(ctx context.Context) ([]survivor, error) {
-	mine, err := c.readSurvivorState(ctx)
+	mine, err := c.readSurvivorState(ctx, peer.None{})
 	if err != nil {
 		return nil, err
 	}
@@ -149,17 +151,17 @@ func (c *requestHandler) collectSurvivors(ctx context.Context) ([]survivor, erro
 		if err != nil || !s.HasState { // a member without Raft state counts as lost, too
 			return nil, nil
 		}
-		r, err := decodeAnswer[survivor](c.cfg.Requests.RequestAt(ctx, at[id], id, KindSurvivor, nil))
+		r, err := RequestSurvivor.Call(ctx, c.cfg.Requests.At(at[id], id), peer.None{})
 		return &r, err
 	}
-	fanOut(ctx, sortedKeys(at), ask, func(id string, r *survivor, err error) {
-		if err != nil { // do not skip this member: it may have the newest log
+	for _, r := range syncx.FanOut(ctx, sortedKeys(at), ask) {
+		if r.Err != nil { // do not skip this member: it may have the newest log
 			errs = append(errs, fmt.Errorf("member %s answers, but does not show its log: %w; "+
-				"stop it if it is to be left out", id, err))
-		} else if r != nil {
-			out = append(out, *r)
+				"stop it if it is to be left out", r.Target, r.Err))
+		} else if r.Value != nil {
+			out = append(out, *r.Value)
 		}
-	})
+	}
 	slices.SortFunc(out, func(a, b survivor) int { return cmp.Compare(a.Member, b.Member) })
 	if len(errs) > 0 {
 		return nil, refuseRecovery(membership.CodeNotReady, mine.Placement.Version, "%v", errors.Join(errs...))
@@ -313,7 +315,6 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 	if err != nil {
 		return membership.Recovery{}, err
 	}
-	b := msgpack.Marshal(n)
 	// A surviving voter takes a new log only from a voter. Fail before anybody has installed it.
 	old := c.servers()
 	i := slices.IndexFunc(old, func(s raft.Server) bool {
@@ -331,9 +332,9 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 		"by", q.By, "reason", q.Why)
 	for _, r := range have {
 		if r.Member == c.cfg.Self.ID {
-			err = c.installNewLog(ctx, b)
+			err = c.installNewLog(ctx, n)
 		} else {
-			_, err = c.cfg.Requests.RequestAt(ctx, r.Address, r.Member, KindRecover, b)
+			_, err = RequestRecover.Call(ctx, c.cfg.Requests.At(r.Address, r.Member), n)
 		}
 		if err != nil {
 			return membership.Recovery{}, fmt.Errorf("recover: member %s does not take the new log: %w; "+
@@ -355,17 +356,12 @@ func (c *local) leaderless() bool {
 	return !c.Led() && time.Since(c.raft.LastContact()) >= leaderlessFactor*c.cfg.Heartbeat
 }
 
-// installNewLog replaces this member's Raft log with the one that a recovery has started. The
-// payload is an encoded newLog.
+// installNewLog replaces this member's Raft log with the one that a recovery has started.
 //
 // The survivors that have the new log already do not wait for the others. This member may
 // therefore have learned the new term from them, or they may have elected a leader, which sends
 // it the same state.
-func (c *requestHandler) installNewLog(ctx context.Context, payload []byte) error {
-	var n newLog
-	if err := msgpack.Unmarshal(payload, &n); err != nil {
-		return fmt.Errorf("new log: %w", err)
-	}
+func (c *requestHandler) installNewLog(ctx context.Context, n newLog) error {
 	p, err := membership.Restore(n.Snapshot)
 	if err != nil {
 		return err

@@ -12,7 +12,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/peer"
 	"chainmail/internal/test/testenv"
 	"chainmail/ring"
 )
@@ -152,8 +152,11 @@ func TestRecover(t *testing.T) {
 			plan.Version: membership.MayRun, plan.Version + 1: membership.Removed, r.Version: membership.MayRun,
 		} {
 			x := membership.Process{ID: "a", Incarnation: 1, Start: 1, Version: version}
-			q := msgpack.Marshal(VerdictRequest{x, addrOf("a"), p.ClusterID})
-			if got, err := decodeAnswer[VerdictAnswer](d.HandleRequest(c.ctx, "a", KindVerdict, q)); err != nil || got.Verdict != want {
+			fromA := func(ctx context.Context, kind uint8, q []byte) ([]byte, error) {
+				return d.HandleRequest(ctx, "a", kind, q)
+			}
+			got, err := RequestVerdict.Call(c.ctx, fromA, VerdictRequest{x, addrOf("a"), p.ClusterID})
+			if err != nil || got.Verdict != want {
 				t.Errorf("a has seen version %d: got %+v, %v; want verdict %d", version, got, err, want)
 			}
 		}
@@ -187,11 +190,13 @@ type slowRecovery struct {
 	pause time.Duration
 }
 
-func (s slowRecovery) RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error) {
-	if kind == KindRecover {
-		defer time.Sleep(s.pause)
+func (s slowRecovery) At(addr, member string) peer.Destination {
+	return func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+		if kind == RequestRecover.Kind {
+			defer time.Sleep(s.pause)
+		}
+		return s.Requester.At(addr, member)(ctx, kind, payload)
 	}
-	return s.Requester.RequestAt(ctx, addr, member, kind, payload)
 }
 
 // TestSlowRecovery lets time pass after the first survivor has the new log. Before the second one gets it,
@@ -239,7 +244,7 @@ func TestMistakenRecovery(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown("a", "b", "c")
 		c.joined("d")
-		if _, err := c.members["a"].HandleRequest(c.ctx, "d", KindRecover, nil); err == nil ||
+		if _, err := c.members["a"].HandleRequest(c.ctx, "d", RequestRecover.Kind, nil); err == nil ||
 			!strings.Contains(err.Error(), "only from members with a vote") {
 			c.t.Errorf("a member without a vote sends a new log: %v", err)
 		}

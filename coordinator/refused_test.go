@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 )
 
 // TestRefusalsNeedNoEntry checks that commands that the log refuses, or that change nothing, do not
@@ -73,7 +73,7 @@ func TestNothingIsRefusedFromThePast(t *testing.T) {
 		{Limits: &membership.LimitsCommand{Limits: lead.Placement().Limits}},
 		{Change: &membership.ChangeCommand{Add: []string{member.ID}, Key: "d"}},
 	} {
-		b, err := msgpack.EncodeCommand(cmd)
+		b, err := command.Encode(cmd)
 		if err != nil {
 			t.Fatal(err)
 		}

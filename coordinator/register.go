@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/peer"
+	"chainmail/internal/syncx"
 )
 
 // Register records this process in the placement, and returns once that is committed. It returns
@@ -43,13 +45,13 @@ func (c *discovery) findSources(ctx context.Context, p *membership.Placement) (i
 		return m.Down || m.ID == c.cfg.Self.ID
 	})
 	ask := func(ctx context.Context, m membership.Member) (Status, error) {
-		return decodeAnswer[Status](c.cfg.Requests.RequestAt(ctx, m.Address, m.ID, KindStatus, nil))
+		return RequestStatus.Call(ctx, c.cfg.Requests.At(m.Address, m.ID), peer.None{})
 	}
-	fanOut(ctx, up, ask, func(m membership.Member, s Status, err error) {
-		if err == nil && s.Incarnation == m.Incarnation && s.Start == m.Start {
+	for _, r := range syncx.FanOut(ctx, up, ask) {
+		if m, s := r.Target, r.Value; r.Err == nil && s.Incarnation == m.Incarnation && s.Start == m.Start {
 			ids = append(ids, m.ID)
 		}
-	})
+	}
 	slices.Sort(ids)
 	return ids
 }

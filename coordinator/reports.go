@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 )
 
 // reportDelayPerMember, multiplied by the number of members, is how long the leader collects
@@ -65,7 +65,7 @@ func (c *proposer) commitReports(ctx context.Context, cmd membership.Command) (m
 	defer close(b.done)
 	c.sleep(ctx, min(time.Duration(len(c.Placement().Members))*reportDelayPerMember, c.cfg.Heartbeat/4))
 	c.reports.seal()
-	entry, err := msgpack.EncodeCommand(membership.Command{At: cmd.At, Report: b.reports})
+	entry, err := command.Encode(membership.Command{At: cmd.At, Report: b.reports})
 	if err != nil {
 		b.err = err
 		return membership.Result{}, err

@@ -4,31 +4,70 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/msgpack"
+	"chainmail/internal/peer"
+	"chainmail/internal/syncx"
 )
 
-// Kinds of the requests between coordinators.
-const (
-	KindPropose   uint8 = 0x40 + iota // a command for the leader; the answer is a membership.Result
-	KindStatus                        // the answer is a Status
-	KindJoin                          // a joinRequest for the leader; the answer is a Status
-	KindPlacement                     // the answer is the leader's placement, as a snapshot
-	KindDigest                        // a digestRequest; the answer is a digestAnswer
-	KindClaim                         // a claimRequest for the leader; the answer is empty or an error
-	KindVerdict                       // a VerdictRequest for any member; the answer is a VerdictAnswer
-	KindPass                          // a request's kind and payload, to be relayed to the leader
-	KindProof                         // a proofRequest; the answer is a proofAnswer
-	KindSurvivor                      // the answer is a survivor, the Raft state for a recovery
-	KindRecover                       // a newLog
-	KindReserve                       // the voters of a bootstrap, by ID; see reservation
-	KindLast
+// The requests between coordinators. A process that the placement does not list may have the credentials of
+// a member. It may only bootstrap, join and register under its own ID, and read what it needs for that.
+var (
+	// RequestPropose has the leader commit a command. Its own registration is how a process becomes listed.
+	RequestPropose = peer.Request[proposal, membership.Result]{
+		Kind: 0x40, Name: "propose", From: peer.Listed | peer.Subject, IsRateLimited: true}
+	// RequestStatus returns the Raft status of any member.
+	RequestStatus = peer.Request[peer.None, Status]{Kind: 0x41, Name: "status", From: peer.Anyone}
+	// RequestJoin has the leader add a server. Under another ID, it could take that member's vote or address.
+	RequestJoin = peer.Request[joinRequest, Status]{Kind: 0x42, Name: "join", From: peer.Subject, IsRateLimited: true}
+	// RequestPlacement is a linearizable read at the leader. The answer is a membership.Snapshot.
+	RequestPlacement = peer.Request[peer.None, []byte]{Kind: 0x43, Name: "placement", From: peer.Anyone}
+	// RequestDigest compares the placements of two members.
+	RequestDigest = peer.Request[digestRequest, digestAnswer]{Kind: 0x44, Name: "digest", From: peer.Anyone}
+	// RequestClaim fails unless the leader lets a process use a member ID.
+	RequestClaim = peer.Request[claimRequest, peer.None]{
+		Kind: 0x45, Name: "claim", From: peer.Listed | peer.Subject, IsRateLimited: true}
+	// RequestVerdict asks any member whether a process may run.
+	RequestVerdict = peer.Request[VerdictRequest, VerdictAnswer]{
+		Kind: 0x46, Name: "verdict", From: peer.Listed | peer.Subject, IsRateLimited: true}
+	// RequestRelay has a member send a request to the leader. The sender needs the permission for that request.
+	RequestRelay = peer.Request[RelayedRequest, []byte]{Kind: 0x47, Name: "relay", From: peer.Anyone, IsRateLimited: true}
+	// RequestProof is temporary.
+	RequestProof = peer.Request[proofRequest, proofAnswer]{Kind: 0x48, Name: "proof", From: peer.Anyone}
+	// RequestSurvivor returns what is left of a member's Raft state, for a recovery.
+	RequestSurvivor = peer.Request[peer.None, survivor]{Kind: 0x49, Name: "survivor", From: peer.Listed | peer.Server}
+	// RequestRecover replaces the whole Raft log, so a standby must not force it on a voter.
+	RequestRecover = peer.Request[newLog, peer.None]{Kind: 0x4a, Name: "recover", From: peer.Voter}
+	// RequestReserve reserves a member for a bootstrap with the given addresses of voters, by ID. A new cluster
+	// lists nobody, and a reservation does not affect an existing one.
+	RequestReserve = peer.Request[map[string]string, peer.None]{Kind: 0x4b, Name: "reserve", From: peer.Anyone}
 )
+
+// proposal is a command as it enters the Raft log.
+type proposal []byte
+
+// Subject returns the ID of the member that the command registers, or "" if the command does anything else.
+func (b proposal) Subject() string {
+	cmd, err := command.Decode(b)
+	plain := membership.Command{Format: cmd.Format, At: cmd.At, Register: cmd.Register}
+	if err != nil || cmd.Register == nil || !reflect.DeepEqual(cmd, plain) {
+		return ""
+	}
+	return cmd.Register.Member.ID
+}
+
+// RelayedRequest is an encoded request for the leader, from a member that cannot reach it.
+type RelayedRequest struct {
+	Kind    uint8
+	Payload []byte
+}
 
 // joinRequest asks the leader to add a process to the Raft group. A process without Raft state
 // takes no part in Raft until the leader has responded; see gate.
@@ -36,14 +75,6 @@ type joinRequest struct {
 	claimRequest
 	ClusterName string `json:"cluster_name"`
 	ClusterID   string `json:"cluster_id,omitempty"` // the cluster that it wants to join; "": any
-}
-
-// decodeAnswer parses the answer to a request, unless the request has failed with err.
-func decodeAnswer[T any](b []byte, err error) (answer T, _ error) {
-	if err == nil {
-		err = msgpack.Unmarshal(b, &answer)
-	}
-	return answer, err
 }
 
 // requestHandler handles requests from other members, and this member's own requests to the leader
@@ -55,122 +86,109 @@ type requestHandler struct {
 	*comparison
 	*prover
 	*leader
+	mux     peer.Mux
 	limiter commandLimiter
 }
+
+func (c *requestHandler) addHandlers() {
+	RequestPropose.Handle(&c.mux, c.answerPropose)
+	RequestStatus.Handle(&c.mux, func(context.Context, peer.None) (Status, error) { return c.Status(), nil })
+	RequestJoin.Handle(&c.mux, c.admit)
+	RequestPlacement.Handle(&c.mux, c.answerPlacement)
+	RequestDigest.Handle(&c.mux, c.answerDigest)
+	RequestClaim.Handle(&c.mux, c.answerClaim)
+	RequestVerdict.Handle(&c.mux, func(ctx context.Context, q VerdictRequest) (VerdictAnswer, error) { return c.judge(ctx, q), nil })
+	RequestRelay.Handle(&c.mux, c.relayToLeader)
+	RequestProof.Handle(&c.mux, c.answerProof)
+	RequestSurvivor.Handle(&c.mux, c.readSurvivorState)
+	RequestRecover.Handle(&c.mux, func(ctx context.Context, n newLog) (peer.None, error) { return peer.None{}, c.installNewLog(ctx, n) })
+	RequestReserve.Handle(&c.mux, func(_ context.Context, v map[string]string) (peer.None, error) { return peer.None{}, c.reserve(v) })
+}
+
+// Handles reports whether requests of a kind are for HandleRequest.
+func (c *requestHandler) Handles(kind uint8) bool { return c.mux.Handles(kind) }
 
 // HandleRequest authorizes, rate-limits and handles a request from another member's coordinator.
 // It returns ErrUnlisted if the sender has to join first, and ErrBusy if the sender exceeds its
 // rate limit.
 func (c *requestHandler) HandleRequest(ctx context.Context, from string, kind uint8, payload []byte) ([]byte, error) {
-	if err := c.authorizeRequest(from, kind, payload); err != nil {
+	// A relayed request is checked here, because the leader sees only the relaying member as the sender.
+	inner := RelayedRequest{kind, payload}
+	if kind == RequestRelay.Kind {
+		inner = RelayedRequest{}
+		if err := msgpack.Unmarshal(payload, &inner); err != nil {
+			return nil, fmt.Errorf("decode the relayed request of member %s: %w", from, err)
+		}
+	}
+	roles := c.rolesOf(from)
+	if err := c.mux.Authorize(from, roles, inner.Kind, inner.Payload); err != nil {
+		if roles&peer.Listed == 0 {
+			return nil, fmt.Errorf("%w; version %d: %w", err, c.Placement().Version, ErrUnlisted)
+		}
 		return nil, err
 	}
-	switch kind {
-	case KindPropose, KindJoin, KindClaim, KindVerdict, KindPass:
-		if !c.limiter.allow(from, time.Now()) {
-			return nil, fmt.Errorf("request of member %s: %w", from, ErrBusy)
-		}
+	if c.mux.IsRateLimited(kind) && !c.limiter.allow(from, time.Now()) {
+		return nil, fmt.Errorf("request of member %s: %w", from, ErrBusy)
 	}
-	return c.answer(ctx, kind, payload)
+	return c.mux.Answer(ctx, kind, payload)
 }
 
-// answer dispatches a request by its kind. It does not authorize or rate-limit it.
-func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
-	switch kind {
-	case KindPropose:
-		return c.answerPropose(ctx, payload)
-	case KindStatus:
-		return msgpack.Marshal(c.Status()), nil
-	case KindJoin:
-		var q joinRequest
-		if err := msgpack.Unmarshal(payload, &q); err != nil {
-			return nil, fmt.Errorf("join request: %w", err)
-		}
-		return c.admit(ctx, q)
-	case KindVerdict:
-		var q VerdictRequest
-		if err := msgpack.Unmarshal(payload, &q); err != nil {
-			return nil, fmt.Errorf("verdict request: %w", err)
-		}
-		return msgpack.Marshal(c.answerVerdict(ctx, q)), nil
-	case KindClaim:
-		var q claimRequest
-		if err := msgpack.Unmarshal(payload, &q); err != nil {
-			return nil, fmt.Errorf("claim request: %w", err)
-		}
-		return nil, c.answerClaim(ctx, q)
-	case KindPlacement:
-		p, err := c.readLinearizable(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return membership.Snapshot(p)
-	case KindDigest:
-		var q digestRequest
-		if err := msgpack.Unmarshal(payload, &q); err != nil {
-			return nil, fmt.Errorf("digest request: %w", err)
-		}
-		return msgpack.Marshal(c.answerDigest(q)), nil
-	case KindProof:
-		return c.answerProof(ctx, payload)
-	case KindSurvivor:
-		r, err := c.readSurvivorState(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return msgpack.Marshal(r), nil
-	case KindRecover:
-		return nil, c.installNewLog(ctx, payload)
-	case KindReserve:
-		var voters map[string]string
-		if err := msgpack.Unmarshal(payload, &voters); err != nil {
-			return nil, fmt.Errorf("reserve request: %w", err)
-		}
-		return nil, c.reserve(voters)
-	case KindPass:
-		return c.relayToLeader(ctx, payload)
+// rolesOf returns how this member knows the sender of a request.
+func (c *local) rolesOf(id string) (roles peer.Role) {
+	if _, isListed := c.Placement().Member(id); isListed {
+		roles |= peer.Listed
 	}
-	return nil, fmt.Errorf("coordinator request of kind %d is not known", kind)
+	if _, isServer := c.server(id); isServer {
+		roles |= peer.Server
+	}
+	if servers := c.servers(); hasVote(servers, id) || roles != 0 && !hasVote(servers, c.cfg.Self.ID) {
+		roles |= peer.Voter
+	}
+	return roles
+}
+
+func (c *requestHandler) answerPlacement(ctx context.Context, _ peer.None) ([]byte, error) {
+	p, err := c.readLinearizable(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return membership.Snapshot(p)
 }
 
 // answerPropose commits a command that another member has sent to the leader.
-func (c *requestHandler) answerPropose(ctx context.Context, payload []byte) ([]byte, error) {
+func (c *requestHandler) answerPropose(ctx context.Context, b proposal) (r membership.Result, _ error) {
 	if !c.IsLeader() {
-		return nil, ErrNotLeader
+		return r, ErrNotLeader
 	}
-	cmd, err := msgpack.DecodeCommand(payload)
+	cmd, err := command.Decode(b)
 	// An entry that members cannot decode must not enter the Raft log. Commands of a newer version
 	// pass here, because proposeAsLeader rejects them.
 	if err != nil && !errors.Is(err, membership.ErrVersion) {
-		return nil, err
+		return r, err
 	}
 	if cmd.Register != nil {
 		// With a false address, a process could lock out the member that really has it.
 		m := cmd.Register.Member
 		if err := c.checkAdvertisedAddress(ctx, m.ID, m.Address); err != nil {
-			return nil, err
+			return r, err
 		}
 		c.health.noteRegistration(m.ID)
 	}
-	r, err := c.proposeAsLeader(ctx, payload)
-	if err != nil {
-		return nil, err
-	}
-	return msgpack.Marshal(r), nil
+	return c.proposeAsLeader(ctx, b)
 }
 
-// answerClaim returns nil if the requester may run under its member ID.
-func (c *requestHandler) answerClaim(ctx context.Context, q claimRequest) error {
+// answerClaim succeeds if the requester may run under its member ID.
+func (c *requestHandler) answerClaim(ctx context.Context, q claimRequest) (none peer.None, _ error) {
 	if !c.IsLeader() {
-		return ErrNotLeader
+		return none, ErrNotLeader
 	}
 	if _, err := c.readLinearizable(ctx); err != nil { // a new leader's placement may not list it yet
-		return fmt.Errorf("%w: %w", ErrNotLeader, err)
+		return none, fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
 	if err := c.checkNotLeftOut(q); err != nil {
-		return err
+		return none, err
 	}
-	return c.checkDuplicateProcess(ctx, q)
+	return none, c.checkDuplicateProcess(ctx, q)
 }
 
 // verifyLeader returns nil if this member is the leader, and a majority of the voters is still in
@@ -183,8 +201,6 @@ func (c *discovery) verifyLeader(ctx context.Context) error {
 	}
 	voters := slices.DeleteFunc(c.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
 	missing := len(voters)/2 + 1
-	ctx, done := context.WithCancel(ctx)
-	defer done()
 	termOf := func(ctx context.Context, s raft.Server) (uint64, error) {
 		if string(s.ID) == c.cfg.Self.ID {
 			return c.raft.CurrentTerm(), nil
@@ -192,18 +208,15 @@ func (c *discovery) verifyLeader(ctx context.Context) error {
 		status, err := c.statusOfServer(ctx, s)
 		return status.Term, err
 	}
-	fanOut(ctx, voters, termOf, func(_ raft.Server, theirs uint64, err error) {
-		if err == nil && theirs == term {
+	for _, r := range syncx.FanOut(ctx, voters, termOf) {
+		if r.Err == nil && r.Value == term {
 			missing--
 		}
-		if missing <= 0 { // do not wait for a voter that is down
-			done()
+		if missing == 0 { // do not wait for a voter that is down
+			return nil
 		}
-	})
-	if missing > 0 {
-		return fmt.Errorf("no majority of the voters confirms term %d of member %s: %w", term, c.cfg.Self.ID, ErrNotLeader)
 	}
-	return nil
+	return fmt.Errorf("no majority of the voters confirms term %d of member %s: %w", term, c.cfg.Self.ID, ErrNotLeader)
 }
 
 // maxPendingCalls is the maximum number of pending Raft calls. A call cannot be canceled, so
@@ -293,7 +306,7 @@ func (c *requestHandler) leaderRequest(ctx context.Context, kind uint8, payload 
 
 func (c *requestHandler) leaderRequestOnce(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	if c.IsLeader() {
-		return c.answer(ctx, kind, payload)
+		return c.mux.Answer(ctx, kind, payload)
 	}
 	ctx, done := context.WithTimeout(ctx, max(c.cfg.Heartbeat, queueTimeout))
 	defer done()
@@ -303,27 +316,26 @@ func (c *requestHandler) leaderRequestOnce(ctx context.Context, kind uint8, payl
 // LeaderPlacement asks the leader for a placement that is at least as new as any that a member has
 // seen.
 func (c *requestHandler) LeaderPlacement(ctx context.Context) (*membership.Placement, error) {
-	b, err := c.leaderRequest(ctx, KindPlacement, nil)
+	b, err := RequestPlacement.Call(ctx, c.leaderRequest, peer.None{})
 	if err != nil {
 		return nil, err
 	}
 	return membership.Restore(b)
 }
 
-// relayToLeader relays a KindPass request to the leader, for a member that could not send it
-// directly. A request is relayed at most once.
-func (c *requestHandler) relayToLeader(ctx context.Context, b []byte) ([]byte, error) {
-	if len(b) == 0 || b[0] == KindPass {
-		return nil, errors.New("request to pass on: it has no kind, or was passed on before")
+// relayToLeader answers RequestRelay. A request is relayed at most once.
+func (c *requestHandler) relayToLeader(ctx context.Context, q RelayedRequest) ([]byte, error) {
+	if q.Kind == RequestRelay.Kind {
+		return nil, errors.New("a request cannot be relayed twice")
 	}
 	if c.IsLeader() {
-		return c.answer(ctx, b[0], b[1:])
+		return c.mux.Answer(ctx, q.Kind, q.Payload)
 	}
 	addr, _ := c.raft.LeaderWithID()
 	if addr == "" {
 		return nil, ErrNoLeader
 	}
-	answer, err := c.cfg.Requests.Request(ctx, string(addr), b[0], b[1:])
+	answer, err := c.at(string(addr))(ctx, q.Kind, q.Payload)
 	if errors.Is(err, ErrRemoved) { // the sender would conclude that it was removed itself
 		return nil, fmt.Errorf("member %s has left and cannot relay requests: %w", c.cfg.Self.ID, ErrNoLeader)
 	}

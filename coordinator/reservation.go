@@ -6,8 +6,6 @@ import (
 	"maps"
 	"sync"
 	"time"
-
-	"chainmail/coordinator/msgpack"
 )
 
 // Raft assumes that all founders write the same first entry. It cannot detect two different ones,
@@ -34,7 +32,7 @@ func (c *local) reserveFounders(ctx context.Context, voters map[string]string) (
 		if id == c.cfg.Self.ID {
 			err = c.reserve(voters)
 		} else {
-			_, err = c.cfg.Requests.RequestAt(ctx, voters[id], id, KindReserve, msgpack.Marshal(voters))
+			_, err = RequestReserve.Call(ctx, c.cfg.Requests.At(voters[id], id), voters)
 		}
 		if err != nil {
 			return fmt.Errorf("%w %s at %s: %v", ErrSilentVoter, id, voters[id], err)

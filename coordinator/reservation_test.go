@@ -7,14 +7,21 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"chainmail/internal/peer"
 )
 
 // slowAnswers delays the answers to requests, so that concurrent checks see the same old state.
 type slowAnswers struct{ Requester }
 
-func (s slowAnswers) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error) {
-	defer time.Sleep(10 * time.Millisecond)
-	return s.Requester.Request(ctx, addr, kind, payload)
+func (s slowAnswers) At(addr, member string) peer.Destination {
+	if member != "" {
+		return s.Requester.At(addr, member)
+	}
+	return func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+		defer time.Sleep(10 * time.Millisecond)
+		return s.Requester.At(addr, member)(ctx, kind, payload)
+	}
 }
 
 // Of two concurrent bootstraps with different lists that overlap, only one writes anything. Each

@@ -8,9 +8,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/internal/raftstore"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 )
 
 const (
@@ -133,7 +133,7 @@ func checkReadable(e *raft.Log) error {
 	case raft.LogNoop, raft.LogBarrier:
 		return nil
 	case raft.LogCommand:
-		_, err := msgpack.DecodeCommand(e.Data)
+		_, err := command.Decode(e.Data)
 		return err
 	case raft.LogConfiguration:
 		return raftstore.CheckConfiguration(e.Data)

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/syncx"
 )
 
 // VerdictRequest asks whether a process may run as its member.
@@ -15,6 +15,9 @@ type VerdictRequest struct {
 	Address   string `json:"address"`    // of the process
 	ClusterID string `json:"cluster_id"` // members of other clusters do not object
 }
+
+// Subject implements peer.Subject.
+func (q VerdictRequest) Subject() string { return q.ID }
 
 // VerdictAnswer is the answer to a VerdictRequest.
 type VerdictAnswer struct {
@@ -35,17 +38,15 @@ type VerdictAnswer struct {
 // objected by the time ctx ends.
 func AskVerdict(ctx context.Context, r Requester, members map[string]string, join []string,
 	q VerdictRequest) VerdictAnswer {
-	ctx, done := context.WithCancel(ctx)
-	defer done()
 	ask := func(ctx context.Context, addr string) (VerdictAnswer, error) {
 		if id := members[addr]; id != "" { // a verdict can cost a store, so a stranger must not answer
-			a, err := decodeAnswer[VerdictAnswer](r.RequestAt(ctx, addr, id, KindVerdict, msgpack.Marshal(q)))
+			a, err := RequestVerdict.Call(ctx, r.At(addr, id), q)
 			if err == nil || !slices.Contains(join, addr) {
 				return a, err
 			}
 			// Another member may have this address now, and may be the only one that can object.
 		}
-		a, err := decodeAnswer[VerdictAnswer](r.Request(ctx, addr, KindVerdict, msgpack.Marshal(q)))
+		a, err := RequestVerdict.Call(ctx, r.At(addr, ""), q)
 		// Only a known member may have the store deleted at once. An archive stays until this member has
 		// registered in its own cluster, and each key has a quorum there.
 		a.HasDrained = false
@@ -55,10 +56,10 @@ func AskVerdict(ctx context.Context, r Requester, members map[string]string, joi
 	slices.Sort(addrs)
 	others := slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == q.Address })
 	var objection VerdictAnswer
-	fanOut(ctx, others, ask, func(_ string, a VerdictAnswer, err error) {
-		isKnownVerdict := err == nil && a.Verdict <= membership.Duplicate
-		if !isKnownVerdict || ctx.Err() != nil { // a late answer must not replace a conclusive one
-			return
+	for _, result := range syncx.FanOut(ctx, others, ask) {
+		a := result.Value
+		if result.Err != nil || a.Verdict > membership.Duplicate { // silence, or the verdict of a newer version
+			continue
 		}
 		// An objection is final, so one is enough. MayRun may come from an old placement.
 		if a.Verdict != membership.MayRun {
@@ -68,9 +69,9 @@ func AskVerdict(ctx context.Context, r Requester, members map[string]string, joi
 		// After Removed, a member with a newer placement may still know of a replacement.
 		isConclusive := objection.Verdict != membership.MayRun && objection.Verdict != membership.Removed
 		if a.IsCertain || isConclusive {
-			done()
+			break
 		}
-	})
+	}
 	return objection
 }
 
@@ -87,8 +88,8 @@ func (c *discovery) Verdict(ctx context.Context, x membership.Process) VerdictAn
 	return AskVerdict(ctx, c.cfg.Requests, members, c.resolved.Load().addrs, q)
 }
 
-// answerVerdict tells a process whether it may run as its member.
-func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) VerdictAnswer {
+// judge tells a process whether it may run as its member.
+func (c *local) judge(ctx context.Context, q VerdictRequest) VerdictAnswer {
 	// A new leader has the newest placement only after it has applied an entry of its own term.
 	isCertain := c.IsLeader() && c.fsm.term.Load() == c.raft.CurrentTerm()
 	p := c.Placement()

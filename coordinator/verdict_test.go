@@ -5,21 +5,20 @@ import (
 	"testing"
 
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/msgpack"
+	"chainmail/internal/peer"
 )
 
 // drainWitness is a member with this ID that says of every process that it has drained.
 type drainWitness string
 
-func (drainWitness) Request(context.Context, string, uint8, []byte) ([]byte, error) {
-	return msgpack.Marshal(VerdictAnswer{Verdict: membership.Removed, HasDrained: true}), nil
-}
-
-func (w drainWitness) RequestAt(ctx context.Context, addr, member string, kind uint8, b []byte) ([]byte, error) {
-	if member != string(w) {
-		return nil, errCut
+func (w drainWitness) At(_, member string) peer.Destination {
+	return func(context.Context, uint8, []byte) ([]byte, error) {
+		if member != "" && member != string(w) {
+			return nil, errCut
+		}
+		return msgpack.Marshal(VerdictAnswer{Verdict: membership.Removed, HasDrained: true}), nil
 	}
-	return w.Request(ctx, addr, kind, b)
 }
 
 func TestOnlyKnownMemberConfirmsDrain(t *testing.T) {

@@ -430,10 +430,10 @@ func (e *Engine) Copies(ctx context.Context, q protocol.CopyQuery) (out protocol
 			out.More = true
 		}
 		if first {
-			out.Standing = x.Standing
+			out.FillState = x.FillState
 			first = false
 		}
-		out.Standing = out.Standing.And(x.Standing)
+		out.FillState = out.FillState.And(x.FillState)
 	})
 	slices.SortFunc(out.Copies, func(a, b protocol.ListedCopy) int { return compare(a.Name, b.Name) })
 	if out.More {

@@ -14,8 +14,8 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/integration/internal/kvhistory"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/process"
+	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 )
@@ -119,7 +119,7 @@ func (r *historyRun) startCallers(ctx context.Context) {
 			caller.Timeout = shortCallTimeout
 		}
 		r.callers.Go(func() {
-			for calls.Sleep(ctx, within(rnd, 2*visitInterval)) {
+			for syncx.Sleep(ctx, within(rnd, 2*visitInterval)) {
 				caller.Visit(historyKey(rnd.IntN(historyKeys)), rnd)
 			}
 		})

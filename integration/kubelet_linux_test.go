@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 )
 
 // kubelet stands in for the kubelets, the DNS and the storage of Kubernetes. It runs the
@@ -124,7 +124,7 @@ func (p *pod) field(path string) string {
 func startKubelet(c *controlPlane, images map[string]image) *kubelet {
 	k := &kubelet{controlPlane: c, images: images}
 	k.wg.Go(func() {
-		for calls.Sleep(c.t.Context(), kubeletInterval) {
+		for syncx.Sleep(c.t.Context(), kubeletInterval) {
 			k.sync()
 		}
 	})
@@ -225,7 +225,7 @@ func (k *kubelet) runPod(ctx context.Context, p *pod) {
 	}
 	main := p.Spec.Containers[0]
 	code := k.runContainer(ctx, p, main)
-	for p.Spec.RestartPolicy == "Always" && calls.Sleep(ctx, kubeletInterval) {
+	for p.Spec.RestartPolicy == "Always" && syncx.Sleep(ctx, kubeletInterval) {
 		code = k.runContainer(ctx, p, main)
 	}
 	phase := "Failed"
@@ -353,7 +353,7 @@ func (k *kubelet) runContainer(ctx context.Context, p *pod, spec containerSpec) 
 	}
 	defer context.AfterFunc(ctx, func() {
 		c.cmd.Process.Signal(syscall.SIGTERM)
-		if calls.Sleep(running, time.Duration(p.Spec.TerminationGracePeriodSeconds)*time.Second) {
+		if syncx.Sleep(running, time.Duration(p.Spec.TerminationGracePeriodSeconds)*time.Second) {
 			k.t.Errorf("%s has not ended within its grace period", p.Metadata.Name)
 		}
 		c.cmd.Process.Kill()
@@ -379,9 +379,9 @@ func runHook(ctx context.Context, c *container, hook execAction) error {
 // probe reports the readiness of a container until ctx ends.
 func (k *kubelet) probe(ctx context.Context, p *pod, c *container, spec containerSpec) {
 	defer k.setReady(p, false)
-	for c.command(ctx, spec.StartupProbe.Exec.Command...).Run() != nil && calls.Sleep(ctx, time.Second) {
+	for c.command(ctx, spec.StartupProbe.Exec.Command...).Run() != nil && syncx.Sleep(ctx, time.Second) {
 	}
-	for wasReady := false; ctx.Err() == nil; calls.Sleep(ctx, time.Second) {
+	for wasReady := false; ctx.Err() == nil; syncx.Sleep(ctx, time.Second) {
 		if isReady := k.passesProbes(ctx, p); isReady != wasReady {
 			k.setReady(p, isReady)
 			wasReady = isReady

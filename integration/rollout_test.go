@@ -15,8 +15,8 @@ import (
 
 	"chainmail"
 	"chainmail/integration/internal/member/types"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/process"
+	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/api"
@@ -65,7 +65,7 @@ func startSignUps(t *testing.T, client *api.Client, users int) (verify func()) {
 	ctx, stop := context.WithCancel(t.Context())
 	for range 4 {
 		wg.Go(func() {
-			for calls.Sleep(ctx, 20*time.Millisecond) {
+			for syncx.Sleep(ctx, 20*time.Millisecond) {
 				if err := s.round(context.Background(), 1+rand.Int64N(int64(users))); err != nil {
 					t.Error(err)
 					return
@@ -77,7 +77,7 @@ func startSignUps(t *testing.T, client *api.Client, users int) (verify func()) {
 	return func() {
 		began := time.Now()
 		for !t.Failed() && !s.isConverted(ctx) {
-			if !calls.Sleep(ctx, 5*time.Second) || time.Since(began) > 10*time.Minute {
+			if !syncx.Sleep(ctx, 5*time.Second) || time.Since(began) > 10*time.Minute {
 				t.Fatal("some users still have the earlier schema version")
 			}
 		}

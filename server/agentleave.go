@@ -11,7 +11,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -107,7 +107,7 @@ func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal, accept [
 // awaitStall blocks until the departure of n has stalled or ctx has ended. Its error says which.
 func awaitStall(ctx context.Context, n *chainmail.Node) error {
 	var last leaveProgress
-	for changedAt := time.Now(); calls.Sleep(ctx, leaveProgressInterval); {
+	for changedAt := time.Now(); syncx.Sleep(ctx, leaveProgressInterval); {
 		if now := measureLeave(ctx, n); now != last {
 			last = now
 			changedAt = time.Now()

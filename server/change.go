@@ -17,8 +17,8 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/plural"
+	"chainmail/internal/syncx"
 	"chainmail/server/api"
 	"chainmail/server/internal/config"
 )
@@ -186,7 +186,7 @@ func (c *cli) submitWhenReady(ctx context.Context, cl *api.Client, q admin.Chang
 		}
 		// Begin no plan that the deadline would interrupt, because its error would hide the reason.
 		deadline, _ := ctx.Deadline()
-		if !calls.Sleep(ctx, warningPollInterval) || time.Until(deadline) < warningPollInterval {
+		if !syncx.Sleep(ctx, warningPollInterval) || time.Until(deadline) < warningPollInterval {
 			return ch, fail(exitGaveUp, "run the same command again", "no change has been recorded: %w", err)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/plural"
+	"chainmail/internal/syncx"
 	"chainmail/server/api"
 )
 
@@ -29,7 +29,7 @@ func mayStopCmd(c *cli) *cobra.Command {
 		if slices.Contains(ids, "") { // it would mean the asked member
 			return usage("an ID is empty")
 		}
-		if !calls.Sleep(ctx, *delay) { // not afterwards, when the answer would be outdated
+		if !syncx.Sleep(ctx, *delay) { // not afterwards, when the answer would be outdated
 			return usage("--delay must be shorter than --timeout")
 		}
 		return c.waitMayStop(ctx, cl, url.Values{"members": {strings.Join(ids, ",")}, "zone": {*zone}})

@@ -10,8 +10,8 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/plural"
+	"chainmail/internal/syncx"
 	"chainmail/server/api"
 )
 
@@ -46,7 +46,7 @@ func (t *targetChange) run(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
-		if !calls.Sleep(ctx, targetPollInterval) {
+		if !syncx.Sleep(ctx, targetPollInterval) {
 			return t.stoppedWaiting(ctx.Err())
 		}
 	}
@@ -118,7 +118,7 @@ func (t *targetChange) submit(ctx context.Context, p *membership.Placement) (isD
 	ch, err := t.cli.submit(submitCtx, t.client, t.request)
 	if _, mayPass := errors.AsType[*transientWarnings](err); mayPass {
 		t.sayWaiting("members: %v", err)
-		calls.Sleep(ctx, warningPollInterval) // run notices the end of ctx
+		syncx.Sleep(ctx, warningPollInterval) // run notices the end of ctx
 		return false, nil
 	}
 	if x, ok := errors.AsType[*exitError](err); ok && x.code != exitPreflight { // not confirmed

@@ -15,7 +15,7 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -153,7 +153,7 @@ func TestRetentionAfterWrongClock(t *testing.T) {
 		publish(t, log, c, 21, 1, 0)
 		var p topic.PartitionInfo
 		for ctx := within(t, 5*time.Minute); p.First != 22; p = must(log.Describe(t.Context(), c)).Partitions[0] {
-			if !calls.Sleep(ctx, time.Second) {
+			if !syncx.Sleep(ctx, time.Second) {
 				t.Fatalf("got %+v, want no events", p)
 			}
 		}

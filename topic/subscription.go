@@ -16,6 +16,7 @@ import (
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -340,7 +341,7 @@ func (p *partition) onHandled(s subscription, answer []byte) {
 		p.Subscribers.Set(s.name(), s)
 		return
 	}
-	at := p.turn.Now().Add(min(time.Second<<min(s.Failures, 16), maxRetryPause))
+	at := p.turn.Now().Add(syncx.Backoff{First: time.Second, Max: maxRetryPause}.Delay(int(s.Failures)))
 	s.Failures = s.Failures + 1
 	s.IsPaused = true
 	p.post(&s, messages.Message{To: protocol.Key{Type: p.d.typ.Name, Name: p.turn.Key()}, Method: retryMethod, At: due.WallOf(at)})

@@ -17,6 +17,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -246,9 +247,10 @@ func (t *Topic[T]) publishBatch(ctx context.Context, a actor.Asker, records []Re
 // append sends a batch of events to one partition. It retries with backoff while the partition is
 // overloaded, which slows the publisher down.
 func (d *definition) append(ctx context.Context, a actor.Asker, c calls.Call) error {
-	for began, pause := time.Now(), time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+	backoff := syncx.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
+	for began, try := time.Now(), 0; ; try++ {
 		err := d.publish.Ask(ctx, calls.Of(a), c, new(uint64))
-		if rpc.ClassOf(err) != rpc.ErrOverloaded || time.Since(began) > protocol.DefaultTimeout || !calls.Sleep(ctx, pause) {
+		if rpc.ClassOf(err) != rpc.ErrOverloaded || time.Since(began) > protocol.DefaultTimeout || !syncx.Sleep(ctx, backoff.Delay(try)) {
 			return err
 		}
 	}

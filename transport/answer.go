@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"chainmail/internal/syncx"
 )
 
 // appendRequest appends the payload of a request frame: the milliseconds left until the deadline
@@ -316,7 +318,7 @@ func (s *controlServer) serveInline(r *inboundRequest, payload []byte) (err erro
 	}()
 	r.cancel = s.Start(r.answer.kind, payload, func(b []byte, err error) {
 		s.queueAnswer(r, b, err)
-		wake(s.wake)
+		syncx.Signal(s.wake)
 	})
 	return nil
 }

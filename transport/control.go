@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"chainmail/internal/syncx"
 )
 
 // control is an outbound connection for requests to one address. Its class is control, or client
@@ -371,7 +373,7 @@ func (c *control) push(f frame) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.queue = appendFrame(c.queue, f)
-	wake(c.wake)
+	syncx.Signal(c.wake)
 }
 
 func (c *control) failure() error {
@@ -493,7 +495,7 @@ func (c *control) enqueue(ctx context.Context, kind uint8, add func([]byte) []by
 	c.queue = q
 	c.pending[c.lastID] = ch
 	if start == 0 { // otherwise an earlier frame has already woken the writer
-		wake(c.wake)
+		syncx.Signal(c.wake)
 	}
 	return c.lastID, ch, nil
 }

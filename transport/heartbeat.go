@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"chainmail/internal/syncx"
 )
 
 // HeartbeatHandler supplies the payload of heartbeats and receives their events, for a failure
@@ -88,15 +90,7 @@ func (t *Transport) Tell() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, w := range t.heartbeats {
-		wake(w.tell)
-	}
-}
-
-// wake signals on ch, whose capacity is 1.
-func wake(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default: // a signal is already pending
+		syncx.Signal(w.tell)
 	}
 }
 
@@ -137,8 +131,7 @@ func (w *heartbeatSender) setConn(raw net.Conn) {
 // exponential backoff, and tells the failure detector each time that a connection or dial ends.
 func (w *heartbeatSender) run() {
 	defer w.stop()
-	pause := time.Duration(0)
-	for {
+	for failures := 0; ; failures++ {
 		conn, raw, err := w.connect()
 		if err == nil {
 			begin := time.Now()
@@ -149,17 +142,16 @@ func (w *heartbeatSender) run() {
 			w.setConn(nil)
 			w.t.conns.remove(raw)
 			if time.Since(begin) > maxRedialDelay {
-				pause = 0 // redial at once to learn whether the process has exited
+				failures = 0 // redial at once to learn whether the process has exited
 			}
 		}
 		if w.ctx.Err() != nil {
 			return // this side has stopped, which says nothing about the member's health
 		}
 		w.t.cfg.HeartbeatHandler.Ended(w.member, isDead(err))
-		if !w.backOff(pause) {
+		if failures > 0 && !w.backOff(syncx.Backoff{First: minRedialDelay, Max: maxRedialDelay}.Delay(failures-1)) {
 			return
 		}
-		pause = min(max(2*pause, minRedialDelay), maxRedialDelay)
 	}
 }
 
@@ -169,7 +161,7 @@ func (w *heartbeatSender) backOff(pause time.Duration) bool {
 	// The member's connection may be its reaction to the last dial of this one. If that could end the
 	// whole pause, the two would redial each other as fast as the network allows.
 	fixed := min(pause, minDialBackoff)
-	if !sleep(w.ctx, fixed) {
+	if !syncx.Sleep(w.ctx, fixed) {
 		return false
 	}
 	select {
@@ -301,6 +293,6 @@ func (t *Transport) redialSoon(member string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if w := t.heartbeats[member]; w != nil {
-		wake(w.redial)
+		syncx.Signal(w.redial)
 	}
 }

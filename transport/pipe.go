@@ -12,6 +12,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"chainmail/internal/syncx"
 )
 
 // pipe sends the frames of one lane to one member, over one connection at a time. Senders encode
@@ -262,7 +264,7 @@ func (p *pipe) run() {
 		if fails > 0 {
 			// An inbound connection cancels the backoff. Two members whose connections end at once
 			// would otherwise redial each other without a pause.
-			sleep(p.t.ctx, minDialInterval)
+			syncx.Sleep(p.t.ctx, minDialInterval)
 		}
 	}
 }
@@ -356,8 +358,8 @@ func (p *pipe) isBack() bool { return time.Since(p.reachableAt) < firstDialTimeo
 // failing, unless the member has just come back (see isBack).
 func (p *pipe) dialWithRetry() (conn, raw net.Conn, peer Peer, err error) {
 	begin := time.Now()
-	wait := minDialInterval
-	for {
+	backoff := syncx.Backoff{First: minDialInterval, Max: 4 * minDialBackoff}
+	for try := 0; ; try++ {
 		conn, raw, peer, err = p.dial()
 		p.mu.Lock()
 		failedBefore := p.lastErr != nil // earlier attempts have failed too
@@ -368,8 +370,7 @@ func (p *pipe) dialWithRetry() (conn, raw net.Conn, peer Peer, err error) {
 		if err == nil || p.t.ctx.Err() != nil || !worthRetrying {
 			return conn, raw, peer, err
 		}
-		sleep(p.t.ctx, wait)
-		wait = min(2*wait, minDialBackoff*4)
+		syncx.Sleep(p.t.ctx, backoff.Delay(try))
 	}
 }
 
@@ -410,7 +411,7 @@ func (t *Transport) Readdress() {
 func (p *pipe) handleFailure(err error, fails int) {
 	var wait time.Duration
 	if fails > 0 {
-		wait = min(minDialBackoff<<min(fails-1, 10), maxDialBackoff)
+		wait = syncx.Backoff{First: minDialBackoff, Max: maxDialBackoff}.Delay(fails - 1)
 	}
 	if isPermanent(err) {
 		wait = refusedBackoff

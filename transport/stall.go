@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync/atomic"
 	"time"
+
+	"chainmail/internal/syncx"
 )
 
 // A lane can be dead while heartbeats pass: a firewall has dropped one connection, or a path drops
@@ -32,7 +34,7 @@ func (c *ackingConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
 		c.read.Add(uint64(n))
-		wake(c.arrived)
+		syncx.Signal(c.arrived)
 	}
 	return n, err
 }
@@ -45,7 +47,7 @@ func (c *ackingConn) acknowledge(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if !sleep(ctx, ackDelay) {
+		if !syncx.Sleep(ctx, ackDelay) {
 			return
 		}
 		if writeAll(c.Conn, appendFrame(nil, frame{typ: pong, correlation: c.read.Load()})) != nil {

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"chainmail/internal/syncx"
+
 	"github.com/hashicorp/go-hclog"
 )
 
@@ -317,16 +319,6 @@ func (t *Transport) isDueForRenewal(began time.Time) bool {
 // pingInterval returns the interval at which a connection is checked for a due ping or renewal.
 func (t *Transport) pingInterval() time.Duration { return min(maxPingInterval, t.cfg.Renew) }
 
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 func (t *Transport) acceptLoop() {
 	for {
 		c, err := t.cfg.Listener.Accept()
@@ -337,7 +329,7 @@ func (t *Transport) acceptLoop() {
 			// The cause may pass, like a lack of file descriptors. Pause, so that the loop does
 			// not spin.
 			t.log.Warn("accept failed", "error", err)
-			sleep(t.ctx, minDialBackoff)
+			syncx.Sleep(t.ctx, minDialBackoff)
 			continue
 		}
 		c = newSocket(c, &t.wakeup)

@@ -11,7 +11,7 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/workflow"
@@ -382,7 +382,7 @@ func TestRunIsNotCanceledAfterItsPivot(t *testing.T) {
 			must(workflow.Child(ctx, "ship", carrier, "", "", workflow.Pivot{}))
 		} else {
 			must(workflow.Step(ctx, "ship", func(ctx context.Context) (none, error) {
-				calls.Sleep(ctx, 10*time.Second)
+				syncx.Sleep(ctx, 10*time.Second)
 				return none{}, ctx.Err()
 			}, workflow.Pivot{}))
 		}

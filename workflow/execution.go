@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -89,7 +89,7 @@ func (d *definition) execute(ctx context.Context) error {
 		case rpc.ClassOf(err).Transient():
 			// The commit may have happened or not. A new replay starts from whatever is stored.
 			x.setReplay(nil)
-			calls.Sleep(ctx, commitPause)
+			syncx.Sleep(ctx, commitPause)
 		case x.replay != nil && x.replay.fault() == nil:
 			x.replay.abort(faultf("the history cannot be stored: %v", err))
 		default:

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )
@@ -381,7 +381,7 @@ func (w *interpreter) attempt(ctx context.Context, op operation, e entry) (strin
 	if op.duration < 0 {
 		<-ctx.Done()
 	}
-	if !calls.Sleep(ctx, op.duration) {
+	if !syncx.Sleep(ctx, op.duration) {
 		time.Sleep(100 * time.Millisecond)
 	}
 	w.ledger.noteOutside(e)

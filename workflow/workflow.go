@@ -13,8 +13,8 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -285,7 +285,7 @@ func longPoll[Req, Resp any](ctx context.Context, a actor.Asker, m *actor.Method
 		case !rpc.ClassOf(err).Transient() || errors.Is(err, rpc.ErrClosed):
 			return nil, err
 		default:
-			calls.Sleep(ctx, pollPause)
+			syncx.Sleep(ctx, pollPause)
 		}
 	}
 	return nil, fmt.Errorf("wait for run %s/%s: %w", host.MethodOf(m).Type().Name, id, ctx.Err())

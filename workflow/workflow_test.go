@@ -16,7 +16,7 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/workflow"
@@ -381,10 +381,10 @@ func TestLimitBoundsAttempts(t *testing.T) {
 			now.Add(1)
 			defer now.Add(-1)
 			// A slot is free at the instant at which its attempt is canceled, so count a moment later.
-			if calls.Sleep(ctx, time.Microsecond) && now.Load() > most.Load() {
+			if syncx.Sleep(ctx, time.Microsecond) && now.Load() > most.Load() {
 				most.Store(now.Load())
 			}
-			calls.Sleep(ctx, time.Second)
+			syncx.Sleep(ctx, time.Second)
 			return "", map[bool]error{true: errors.New("down")}[attempts.Add(1)%4 == 0]
 		}, limit)
 	}, options)

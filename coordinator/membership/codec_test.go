@@ -17,8 +17,9 @@ import (
 	"testing"
 
 	"chainmail/admin"
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
+	"chainmail/internal/msgpack"
 	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
@@ -140,8 +141,8 @@ func TestOldBytes(t *testing.T) {
 		var again []byte
 		if strings.HasPrefix(filepath.Base(path), "command-") {
 			var c membership.Command
-			if c, err = msgpack.DecodeCommand(b); err == nil {
-				again, err = msgpack.EncodeCommand(c)
+			if c, err = command.Decode(b); err == nil {
+				again, err = command.Encode(c)
 			}
 		} else {
 			var p *membership.Placement
@@ -174,12 +175,12 @@ func undump(t *testing.T, path string) (out []byte) {
 func TestCommandGolden(t *testing.T) {
 	for name, c := range samples() {
 		t.Run(name, func(t *testing.T) {
-			b, err := msgpack.EncodeCommand(c)
+			b, err := command.Encode(c)
 			if err != nil {
 				t.Fatal(err)
 			}
 			golden(t, "command-"+name+".hex", b)
-			back, err := msgpack.DecodeCommand(b)
+			back, err := command.Decode(b)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -188,7 +189,7 @@ func TestCommandGolden(t *testing.T) {
 				t.Errorf("round trip: %+v became %+v", c, back)
 			}
 			for i := range b {
-				if _, err := msgpack.DecodeCommand(b[:i]); err == nil {
+				if _, err := command.Decode(b[:i]); err == nil {
 					t.Errorf("the first %d of %d bytes are taken for a command", i, len(b))
 				}
 			}
@@ -197,11 +198,11 @@ func TestCommandGolden(t *testing.T) {
 }
 
 func TestDecodeErrors(t *testing.T) {
-	good, err := msgpack.EncodeCommand(samples()["pause"])
+	good, err := command.Encode(samples()["pause"])
 	if err != nil {
 		t.Fatal(err)
 	}
-	huge := bytes.Repeat([]byte(" "), msgpack.MaxCommand+1)
+	huge := bytes.Repeat([]byte(" "), command.MaxBytes+1)
 	huge[0] = good[0]
 	entry := func(field string, value any) []byte {
 		return append([]byte{1}, msgpack.Marshal(map[string]any{"Format": 1, field: value})...)
@@ -225,12 +226,12 @@ func TestDecodeErrors(t *testing.T) {
 		"invalid UTF-8":  {entry("Abort", membership.ChangeRef{ID: "\xff"}), membership.ErrCorrupt},
 		"valid":          {entry("Advance", membership.Advance{Stage: 2}), nil},
 	} {
-		if _, err := msgpack.DecodeCommand(c.b); !errors.Is(err, c.want) {
+		if _, err := command.Decode(c.b); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, not %v", name, err, c.want)
 		}
 	}
-	oversized := &membership.ChangeCommand{Why: strings.Repeat("x", msgpack.MaxCommand)}
-	if _, err := msgpack.EncodeCommand(membership.Command{Change: oversized}); err == nil {
+	oversized := &membership.ChangeCommand{Why: strings.Repeat("x", command.MaxBytes)}
+	if _, err := command.Encode(membership.Command{Change: oversized}); err == nil {
 		t.Error("a command that no member would read can be encoded")
 	}
 }
@@ -373,14 +374,14 @@ func TestTextRoundTrip(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	for _, c := range samples() {
-		b, err := msgpack.EncodeCommand(c)
+		b, err := command.Encode(c)
 		if err != nil {
 			f.Fatal(err)
 		}
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		c, err := msgpack.DecodeCommand(b)
+		c, err := command.Decode(b)
 		if err != nil {
 			return
 		}
@@ -399,7 +400,7 @@ func FuzzDecode(f *testing.F) {
 				t.Fatalf("the result of %+v does not survive a snapshot: %v", c, err)
 			}
 		}
-		if _, err := msgpack.EncodeCommand(c); err != nil && len(b) < msgpack.MaxCommand/8 {
+		if _, err := command.Encode(c); err != nil && len(b) < command.MaxBytes/8 {
 			t.Fatalf("%+v cannot be encoded: %v", c, err)
 		}
 	})

@@ -8,8 +8,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 	"chainmail/ring"
 )
 
@@ -111,12 +111,12 @@ type log struct {
 
 func (l *log) add(c membership.Command) membership.Result {
 	c.At = int64(len(l.entries))
-	b, err := msgpack.EncodeCommand(c)
+	b, err := command.Encode(c)
 	if err != nil {
 		l.t.Fatalf("encode: %v", err)
 	}
 	l.entries = append(l.entries, b)
-	if c, err = msgpack.DecodeCommand(b); err != nil {
+	if c, err = command.Decode(b); err != nil {
 		l.t.Fatalf("decode: %v", err)
 	}
 	running := l.p.Running
@@ -351,7 +351,7 @@ func (l *log) replay() {
 	cut := rapid.IntRange(0, len(l.entries)).Draw(l.t, "snapshot after")
 	apply := func(p membership.Placement, entries [][]byte) membership.Placement {
 		for _, b := range entries {
-			c, err := msgpack.DecodeCommand(b)
+			c, err := command.Decode(b)
 			if err != nil {
 				l.t.Fatalf("decode: %v", err)
 			}

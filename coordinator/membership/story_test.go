@@ -12,8 +12,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"chainmail/admin"
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 	"chainmail/ring"
 )
 
@@ -69,11 +69,11 @@ func (s *story) tell(t *testing.T, d *datadriven.TestData) string {
 // checked.
 func (s *story) apply(c membership.Command) string {
 	c.At = 1700000000000
-	b, err := msgpack.EncodeCommand(c)
+	b, err := command.Encode(c)
 	if err != nil {
 		return err.Error()
 	}
-	if c, err = msgpack.DecodeCommand(b); err != nil {
+	if c, err = command.Decode(b); err != nil {
 		return err.Error()
 	}
 	next, r := step(s.t, s.p, c)

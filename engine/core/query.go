@@ -174,13 +174,13 @@ func (c *Core) Explain(k protocol.Key) Explanation {
 	return e
 }
 
-// Standing reports for which keys this shard has complete data. It returns the zero value if the
+// FillState reports for which keys this shard has complete data. It returns the zero value if the
 // placement does not list this process yet.
-func (c *Core) Standing() protocol.Standing {
+func (c *Core) FillState() protocol.FillState {
 	if !c.cluster.registered() {
-		return protocol.Standing{}
+		return protocol.FillState{}
 	}
-	return protocol.Standing{Version: c.cluster.placement.Version, Holds: c.receiver.complete(),
+	return protocol.FillState{Version: c.cluster.placement.Version, Holds: c.receiver.complete(),
 		Gained: c.receiver.hasFilledStep()}
 }
 
@@ -191,7 +191,7 @@ const bytesPerCopy = 2 << 10
 // Copies lists copies in name order. The work per call is bounded, so it may return fewer than q.Limit
 // copies, with Listing.More set.
 func (c *Core) Copies(q protocol.CopyQuery) (out protocol.Listing) {
-	out.Standing = c.Standing()
+	out.FillState = c.FillState()
 	if c.cluster.placement == nil {
 		return out
 	}

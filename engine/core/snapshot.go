@@ -27,7 +27,7 @@ type BucketSum struct {
 func (c *Core) BucketSums(types []string, from ring.Token, limit int) (out []BucketSum, last ring.Token) {
 	p := c.cluster.placement
 	if p == nil {
-		return nil, lastToken // the Standing is zero, so this answer does not count
+		return nil, lastToken // the FillState is zero, so this answer does not count
 	}
 	s := &c.copies.sums
 	r := protocol.TokenRange{First: from &^ s.mask, Last: lastToken}
@@ -96,7 +96,7 @@ func (c *Core) HashedCopies(types []string, from protocol.Position, to ring.Toke
 ) (next protocol.Position, done bool) {
 	p := c.cluster.placement
 	if p == nil {
-		return next, true // the Standing is zero, so this answer does not count
+		return next, true // the FillState is zero, so this answer does not count
 	}
 	type selection struct {
 		group   int

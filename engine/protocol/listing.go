@@ -7,7 +7,7 @@ type Listing struct {
 	More   bool
 	// IsPartial reports that some copies of the type are not in the secondary index yet.
 	IsPartial bool
-	Standing
+	FillState
 }
 
 // ListedCopy is one copy in a listing.
@@ -18,8 +18,8 @@ type ListedCopy struct {
 	Pages []Page // nil if another member is to send them, see Core.Copies
 }
 
-// Standing describes for which keys a member has complete data and so counts in quorums.
-type Standing struct {
+// FillState describes for which keys a member has complete data and so counts in quorums.
+type FillState struct {
 	Version uint64 // placement version that this applies to; 0: the member counts for no key
 	Holds   bool   // it has all keys of its ranges on Base
 	Gained  bool   // it has all keys that it gains in the active step
@@ -27,12 +27,12 @@ type Standing struct {
 
 // And merges two shards' reports of which keys they have complete data for, into one for the
 // member. A flag is true if it is true in both. If the versions differ, the result is the zero
-// Standing.
-func (s Standing) And(o Standing) Standing {
+// FillState.
+func (s FillState) And(o FillState) FillState {
 	if s.Version != o.Version {
-		return Standing{}
+		return FillState{}
 	}
-	return Standing{s.Version, s.Holds && o.Holds, s.Gained && o.Gained}
+	return FillState{s.Version, s.Holds && o.Holds, s.Gained && o.Gained}
 }
 
 // CopyQuery selects which of a member's copies Core.Copies lists: by index, actor type and range

@@ -275,7 +275,7 @@ func TestRevoke(t *testing.T) {
 			_, two := member.Of(nodes[1]).Gone("m3")
 			return one && two
 		})
-		_, _, err := member.Of(nodes[2]).Transport.Request(waitContext(t), nodes[0].Addr(), coordinator.KindLast, nil)
+		_, _, err := member.Of(nodes[2]).Transport.Request(waitContext(t), nodes[0].Addr(), 0xff, nil)
 		if !errors.Is(err, transport.ErrRevoked) {
 			t.Errorf("%s: a request of it ends with %v", line, err)
 		}

@@ -12,6 +12,7 @@ import (
 	"chainmail/engine/wire"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/binenc"
+	"chainmail/internal/msgpack"
 	"chainmail/internal/test/testenv"
 	"chainmail/transport"
 )
@@ -53,12 +54,8 @@ func TestExtremeRequests(t *testing.T) {
 		wasAnswered[what] = wasAnswered[what] || err == nil
 	}
 	for range testenv.ByTier(50, 200, 20_000) {
-		// The requests of package report that have several fields.
-		for _, x := range []struct {
-			kind   uint8
-			format string
-		}{{0x53, "ttttnnbbbt"}, {0x54, "ttbtn"}, {0x57, "1tnnn"}, {0x58, "1t1bnttn"}} {
-			send(fmt.Sprintf("request %#x", x.kind), peer, x.kind, extremeFields(r, x.format))
+		for kind, query := range extremeQueries(r) {
+			send(fmt.Sprintf("request %#x", kind), peer, kind, msgpack.Marshal(query))
 		}
 		for _, x := range []struct{ method, format string }{
 			{"get", ""}, {"put", "t"}, {"cas", "tt"}, {protocol.WatchMethod, "t"}, {protocol.ChangesMethod, "tnn"},
@@ -88,7 +85,24 @@ func TestExtremeRequests(t *testing.T) {
 	must(n.KV().Put(waitContext(t), "last", nil))
 }
 
-// extremeFields encodes a field for each letter of format: a text, a number, a small byte, or 1.
+// extremeQueries returns a query for each kind of request that reaches the Cores.
+func extremeQueries(r *rand.Rand) map[uint8]any {
+	type fields = map[string]any
+	small := func() int { return r.IntN(1+r.IntN(10)) - r.IntN(20)/19 }
+	count := func() int64 { return int64(extremeNumber(r)) }
+	key := func() protocol.Key { return protocol.Key{Type: extremeText(r), Name: extremeText(r)} }
+	types, position := []string{extremeText(r)}, protocol.Position{At: extremeNumber(r), Key: key()}
+	return map[uint8]any{
+		0x51: key(),
+		0x58: fields{"Type": extremeText(r), "Prefix": extremeText(r), "After": extremeText(r), "Before": extremeText(r),
+			"Mark": extremeText(r), "Limit": count(), "MaxBytes": count(), "Index": small(), "Direction": small(), "IsBackup": small() > 0},
+		0x59: fields{"Key": key(), "IsBackup": small() > 0, "Stamp": extremeText(r), "From": count()},
+		0x5a: fields{"Types": types, "First": extremeNumber(r), "MaxCopies": count(), "MaxBytes": count()},
+		0x5b: fields{"Types": types, "Ranges": []fields{{"Shard": small(), "From": position, "To": extremeNumber(r)}}},
+	}
+}
+
+// extremeFields encodes a field for each letter of format: a text, a number, or a small byte.
 func extremeFields(r *rand.Rand, format string) (b []byte) {
 	for _, field := range format {
 		switch field {
@@ -98,8 +112,6 @@ func extremeFields(r *rand.Rand, format string) (b []byte) {
 			b = binenc.AppendNumber(b, extremeNumber(r))
 		case 'b':
 			b = append(b, byte(r.IntN(1+r.IntN(10))))
-		case '1':
-			b = append(b, 1)
 		}
 	}
 	return b

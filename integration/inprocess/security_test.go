@@ -217,8 +217,8 @@ func TestStrangersReadNoKeys(t *testing.T) {
 		want error
 	}{{"stranger", coordinator.ErrUnlisted}, {n.ID(), nil}} {
 		tr := connectAs(t, n, c.id)
-		for kind := coordinator.KindLast; kind != 0; kind++ { // up to 255, and then it is 0
-			_, err := member.Requests{Transport: tr}.Request(waitContext(t), n.Addr(), kind, nil)
+		for kind := coordinator.RequestReserve.Kind + 1; kind != 0; kind++ { // up to 255, and then it is 0
+			_, err := member.Requests{Transport: tr}.At(n.Addr(), "")(waitContext(t), kind, nil)
 			if errors.Is(err, coordinator.ErrUnlisted) != (c.want != nil) {
 				t.Errorf("request of kind %#x by %s: %v", kind, c.id, err)
 			}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 )
 
 // archive deletes the copies that this member has set aside after its removal. On a disk of the
@@ -31,7 +31,7 @@ func (a *archive) run() {
 	}
 	a.bytes.Store(bytes)
 	for a.isNeeded(a.latest()) {
-		if !calls.Sleep(a.ctx, archiveCheckInterval) {
+		if !syncx.Sleep(a.ctx, archiveCheckInterval) {
 			return
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/plural"
+	"chainmail/internal/syncx"
 )
 
 // selfChanges submits the changes that add or remove this member, and waits for its record to
@@ -82,7 +82,7 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 func (s *selfChanges) awaitShutdowns(ctx context.Context) {
 	isShuttingDown := func(m membership.Member) bool { return m.Cause == membership.CauseShutdown && !m.Down }
 	for slices.ContainsFunc(s.latest().Members, isShuttingDown) && s.whyEnded() == nil {
-		if !calls.Sleep(ctx, pollInterval) {
+		if !syncx.Sleep(ctx, pollInterval) {
 			return
 		}
 	}
@@ -122,7 +122,7 @@ func (s *selfChanges) request(ctx context.Context, q admin.ChangeRequest, isRequ
 				}
 			}
 		}
-		if !calls.Sleep(ctx, pollInterval) {
+		if !syncx.Sleep(ctx, pollInterval) {
 			return fmt.Errorf("%w; placement %s%s", ctx.Err(), p, obstacle)
 		}
 	}

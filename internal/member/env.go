@@ -17,6 +17,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/peer"
 	"chainmail/internal/pki"
 	"chainmail/internal/scan"
 	"chainmail/internal/status"
@@ -66,6 +67,7 @@ type env struct {
 	Config
 	Parts     // set before opened is closed
 	Transport *transport.Transport
+	mux       peer.Mux
 	opened    chan struct{}   // closed by Start
 	ctx       context.Context // ends when the member stops; set before opened is closed
 	wg        sync.WaitGroup

@@ -9,7 +9,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
-	"chainmail/internal/scan"
+	"chainmail/internal/peer"
 	"chainmail/transport"
 )
 
@@ -132,7 +132,7 @@ func (h *handler) reply(m *protocol.Message, a *protocol.Answer, x *frameBuffers
 // OnRequest answers a request from another member. A member that is not listed in the placement
 // may only send the requests that are needed to join, and a banned one only ask for its verdict.
 func (h *handler) OnRequest(ctx context.Context, from transport.Peer, kind uint8, payload []byte) ([]byte, error) {
-	if kind == coordinator.KindVerdict && !h.isOpen() { // members that start together would wait for each other
+	if kind == coordinator.RequestVerdict.Kind && !h.isOpen() { // members that start together would wait for each other
 		return nil, fmt.Errorf("member %s is starting: %w", h.ID, coordinator.ErrNoLeader)
 	}
 	select {
@@ -140,26 +140,24 @@ func (h *handler) OnRequest(ctx context.Context, from transport.Peer, kind uint8
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if p := h.Coordinator.Placement(); kind != coordinator.KindVerdict && p.IsBanned(from.Member, from.Incarnation) {
+	if p := h.Coordinator.Placement(); kind != coordinator.RequestVerdict.Kind && p.IsBanned(from.Member, from.Incarnation) {
 		return nil, fmt.Errorf("member %s, incarnation %x, version %d: %w",
 			from.Member, from.Incarnation, p.Version, coordinator.ErrRemoved)
 	}
-	if kind == coordinator.KindPass && !h.registered() { // this member's view of the membership may still be stale
-		return nil, fmt.Errorf("request to pass on of member %s: %w", from.Member, coordinator.ErrNoLeader)
+	if kind == coordinator.RequestRelay.Kind && !h.registered() { // this member's view of the membership may still be stale
+		return nil, fmt.Errorf("relayed request of member %s: %w", from.Member, coordinator.ErrNoLeader)
 	}
-	if kind >= coordinator.KindPropose && kind < coordinator.KindLast {
+	if h.Coordinator.Handles(kind) {
 		return h.Coordinator.HandleRequest(ctx, from.Member, kind, payload)
 	}
-	if !h.lists(from.Member) {
-		return nil, fmt.Errorf("request of member %s: %w", from.Member, coordinator.ErrUnlisted)
+	var roles peer.Role
+	if h.lists(from.Member) {
+		roles = peer.Listed
 	}
-	if kind == kindChanges {
-		return h.answerPoll(ctx, payload)
+	if err := h.mux.Authorize(from.Member, roles, kind, payload); err != nil {
+		return nil, fmt.Errorf("%w: %w", err, coordinator.ErrUnlisted)
 	}
-	if kind >= scan.FirstKind {
-		return h.Scanner.Answer(ctx, kind, payload)
-	}
-	return h.Reporter.Answer(ctx, kind, payload)
+	return h.mux.Answer(ctx, kind, payload)
 }
 
 func (h *handler) OnPeerDown(member string) {

@@ -14,7 +14,6 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/syncx"
 )
 
@@ -81,7 +80,8 @@ func (l *lifecycle) run() {
 	w := l.Coordinator.Watch()
 	defer w.Close()
 	lastContact := time.Now()
-	for pause := pollInterval; ; pause = min(2*pause, maxRoundInterval) {
+	backoff := syncx.Backoff{First: pollInterval, Max: maxRoundInterval}
+	for rounds := 0; ; {
 		verdict := l.act()
 		if l.Coordinator.Led() {
 			lastContact = time.Now()
@@ -99,12 +99,13 @@ func (l *lifecycle) run() {
 		}
 		select {
 		case <-w.C():
-			pause = pollInterval / 2
+			rounds = 0
 		case <-l.newNonce:
 			nonces := *l.nonces.Load()
 			l.process.Nonce = nonces[len(nonces)-1]
 			l.process.Starts = slices.Concat(l.Starts, nonces)
-		case <-time.After(pause):
+		case <-time.After(backoff.Delay(rounds)):
+			rounds++
 		case <-l.ctx.Done():
 			return
 		}
@@ -287,7 +288,7 @@ func (l *lifecycle) signOff() {
 	// Wait until the leader has unregistered the member, so that its address is free after Leave.
 	for {
 		p, err := l.Coordinator.LeaderPlacement(ctx)
-		if err != nil || !l.listedBy(p) || !calls.Sleep(ctx, pollInterval) {
+		if err != nil || !l.listedBy(p) || !syncx.Sleep(ctx, pollInterval) {
 			return
 		}
 	}
@@ -310,7 +311,7 @@ func (l *lifecycle) linger() {
 		if now >= last.Add(lingerQuiet) {
 			return
 		}
-		if !calls.Sleep(l.ctx, time.Duration(last.Add(lingerQuiet)-now)) {
+		if !syncx.Sleep(l.ctx, time.Duration(last.Add(lingerQuiet)-now)) {
 			return
 		}
 	}

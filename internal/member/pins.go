@@ -8,7 +8,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 )
 
 const (
@@ -22,7 +22,7 @@ const (
 // countPins periodically records in the Raft log how many pinned keys this member holds. Without
 // that, an operator could remove the member without knowing that these keys will be lost.
 func (l *lifecycle) countPins() {
-	for calls.Sleep(l.ctx, pinCountInterval) {
+	for syncx.Sleep(l.ctx, pinCountInterval) {
 		have := map[string]int{}
 		for typ, n := range l.Coordinator.Placement().Replicas {
 			if n == core.Pinned {

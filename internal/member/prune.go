@@ -3,7 +3,7 @@ package member
 import (
 	"time"
 
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 )
 
 const (
@@ -18,7 +18,7 @@ const (
 // removedMemberTTL ago: their addresses, their connections, and the goroutines of those connections.
 func (f *follower) pruneRemovedMembers() {
 	since := map[string]time.Time{}
-	for calls.Sleep(f.ctx, pruneInterval) {
+	for syncx.Sleep(f.ctx, pruneInterval) {
 		for id := range *f.addresses.Load() {
 			if f.lists(id) { // also checks placements from peers: the local Raft log stalls without the leader
 				delete(since, id)

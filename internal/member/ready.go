@@ -14,7 +14,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 )
 
 // checks implements the readiness checks of this member.
@@ -127,7 +127,7 @@ func (c *checks) WaitReady(ctx context.Context) error {
 		if name == "" {
 			return nil
 		}
-		if !calls.Sleep(ctx, pollInterval) {
+		if !syncx.Sleep(ctx, pollInterval) {
 			return errors.Join(ctx.Err(), errors.New(name+": "+why))
 		}
 	}
@@ -162,7 +162,7 @@ func (c *checks) statsAt(ctx context.Context, version uint64) (core.Stats, error
 		if err != nil || s.Version >= version || time.Since(began) > maxEngineLag {
 			return s, err
 		}
-		if !calls.Sleep(ctx, pollInterval) {
+		if !syncx.Sleep(ctx, pollInterval) {
 			return s, ctx.Err()
 		}
 	}
@@ -176,7 +176,7 @@ const readyLogInterval = 2 * time.Second
 func (c *checks) logReady() {
 	limiter := rate.NewLimiter(rate.Every(10*time.Minute), 5)
 	began, logged, last := time.Now(), "starting", ""
-	for calls.Sleep(c.ctx, readyLogInterval) {
+	for syncx.Sleep(c.ctx, readyLogInterval) {
 		name, why := c.firstFailure(c.ctx)
 		// Log a failure only if it is seen twice in a row, because a single one may be transient.
 		if steady := name == last || name == ""; c.ctx.Err() == nil && steady && name != logged && limiter.Allow() {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"chainmail/coordinator"
+	"chainmail/internal/peer"
 	"chainmail/transport"
 )
 
@@ -14,24 +15,33 @@ import (
 // back into the coordinator's errors, so that errors.Is matches them.
 type Requests struct{ Transport *transport.Transport }
 
-func (r Requests) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error) {
-	b, _, err := r.Transport.Request(ctx, addr, kind, payload)
-	if transport.IsMismatch(err) {
-		return nil, fmt.Errorf("%w: %w", coordinator.ErrHandshake, err)
+// At implements coordinator.Requester.
+func (r Requests) At(addr, member string) peer.Destination {
+	return func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+		if member != "" {
+			b, err := r.Transport.RequestAt(ctx, addr, member, kind, payload)
+			return b, decodeError(err)
+		}
+		b, _, err := r.Transport.Request(ctx, addr, kind, payload)
+		if transport.IsMismatch(err) {
+			return nil, fmt.Errorf("%w: %w", coordinator.ErrHandshake, err)
+		}
+		return b, decodeError(err)
 	}
-	return b, decodeError(err)
 }
 
-func (r Requests) RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error) {
-	b, err := r.Transport.RequestAt(ctx, addr, member, kind, payload)
-	return b, decodeError(err)
-}
+// Mux implements peer.Network. The coordinator has handlers of its own.
+func (e *env) Mux() *peer.Mux { return &e.mux }
 
-// RequestMember sends a request to the member with the given ID and returns its answer. Remote
-// errors are converted back, so that errors.Is matches them.
-func (s *Self) RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
-	b, err := s.Transport.RequestMember(ctx, member, kind, payload)
-	return b, decodeError(err)
+// To implements peer.Network. Remote errors are converted back, so that errors.Is matches them.
+func (e *env) To(member string) peer.Destination {
+	if member == e.ID {
+		return e.mux.Answer
+	}
+	return func(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+		b, err := e.Transport.RequestMember(ctx, member, kind, payload)
+		return b, decodeError(err)
+	}
 }
 
 func decodeError(err error) error {

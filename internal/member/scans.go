@@ -9,13 +9,18 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/changes"
-	"chainmail/internal/binenc"
+	"chainmail/internal/peer"
 	"chainmail/rpc"
 )
 
-// kindChanges is the kind of the request with which a member polls another one for recent commits,
-// on behalf of a watcher. It carries an actor type, a key prefix and a changes.Cursor.
-const kindChanges uint8 = 0x60
+// requestChanges is a long poll for the recent commits of a member, on behalf of a watcher. The answer is an
+// encoded changes.Batch, which only the watcher decodes.
+var requestChanges = peer.Request[changesQuery, []byte]{Kind: 0x60, Name: "changes", From: peer.Listed}
+
+type changesQuery struct {
+	Prefix protocol.Key
+	After  changes.Cursor
+}
 
 // router dispatches the calls that are made on this member. It serves scans, which list or watch
 // many keys of a type, and passes all other calls to the engine.
@@ -96,24 +101,19 @@ func (e *env) answerScan(ctx context.Context, q *protocol.Request) ([]byte, erro
 }
 
 func (e *env) pollMember(ctx context.Context, member string, prefix protocol.Key, after changes.Cursor) ([]byte, error) {
-	if member == e.ID {
-		return e.Changes.Poll(ctx, prefix, after), nil
-	}
-	b, err := e.Transport.RequestMember(ctx, member, kindChanges, after.Append(binenc.Append(binenc.Append(nil, prefix.Type), prefix.Name)))
+	b, err := requestChanges.Call(ctx, e.To(member), changesQuery{prefix, after})
 	if err != nil {
 		return nil, &rpc.Error{Class: rpc.ErrUnavailable, Text: fmt.Sprintf("poll member %.64s: %.256v", member, err)}
 	}
 	return b, nil
 }
 
-// answerPoll answers another member's long poll for the recent commits to keys with a prefix.
-func (e *env) answerPoll(ctx context.Context, payload []byte) ([]byte, error) {
-	r := binenc.NewReader(payload)
-	prefix, after := protocol.Key{Type: r.Text(), Name: r.Text()}, changes.ReadCursor(&r)
-	if !r.Whole() || len(payload) > 2*protocol.DefaultName {
-		return nil, fmt.Errorf("cannot decode a poll of %d bytes; do the members run the same version?", len(payload))
+// answerPoll answers requestChanges.
+func (e *env) answerPoll(ctx context.Context, q changesQuery) ([]byte, error) {
+	if n := len(q.Prefix.Type) + len(q.Prefix.Name); n > 2*protocol.DefaultName { // the prefix is kept for a while
+		return nil, fmt.Errorf("the prefix of a poll has %d bytes, which no key can have", n)
 	}
-	return e.Changes.Poll(ctx, prefix, after), nil
+	return e.Changes.Poll(ctx, q.Prefix, q.After), nil
 }
 
 // maxClientLists is the maximum number of key listings that run at once for one client connection.

@@ -76,6 +76,8 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	s.archive = &archive{clusterView: k, reachability: s.reachability}
 	s.follower = &follower{clusterView: k, lifecycle: s.lifecycle, sender: s.sender, reachability: s.reachability}
 
+	requestChanges.Handle(&k.mux, k.answerPoll)
+
 	tc.Advertise = c.Address
 	tc.Logger = c.Logger
 	tc.Identity = k.Identity
@@ -86,7 +88,7 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	tc.HeartbeatHandler = s.reachability
 	tc.Beat = s.every
 	tc.Clients = s.newService
-	tc.Watches = kindChanges
+	tc.Watches = requestChanges.Kind
 	t, err := transport.New(tc)
 	if err != nil {
 		return nil, err

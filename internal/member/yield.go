@@ -10,7 +10,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/ring"
 )
 
@@ -92,7 +92,7 @@ func (l *lifecycle) drain(ctx context.Context) {
 		if busy == 0 && inFlight == 0 && l.Engine.Now() >= last.Add(yieldQuiet) {
 			return
 		}
-		if !calls.Sleep(ctx, yieldPollInterval) {
+		if !syncx.Sleep(ctx, yieldPollInterval) {
 			l.Logger.Warn("calls are under way and end now", "member", l.ID, "calls", inFlight, "activations", busy)
 			return
 		}

@@ -3,7 +3,6 @@ package scan
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"maps"
 	"math"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
-	"chainmail/internal/binenc"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
 )
@@ -51,15 +49,19 @@ type hashedCopy struct {
 func (s *snapshotRead) askForSums(ctx context.Context) ([]bucketSum, error) {
 	r, c := s.scanner, s.attempt
 	ids, _ := r.membersToAsk(c)
-	ask := binary.AppendUvarint(appendTypes(nil, c.types), s.after.At)
-	ask = binary.AppendUvarint(ask, uint64(cmp.Or(max(s.query.Limit, 0), maxWindowCopies)))
-	ask = binary.AppendUvarint(ask, uint64(min(windowBytes, 2*calls.MaxPageBytes/max(len(ids), 1))))
+	q := sumsQuery{Types: c.types, First: ring.Token(s.after.At), MaxCopies: cmp.Or(max(s.query.Limit, 0), maxWindowCopies),
+		MaxBytes: min(windowBytes, 2*calls.MaxPageBytes/max(len(ids), 1))}
 	err := r.askMajorities(ctx, c, ids, func(ctx context.Context, id string) (*copyList, error) {
-		b, err := r.request(ctx, id, kindSums, ask)
-		if err != nil {
-			return nil, err
+		answer, err := requestSums.Call(ctx, r.Peers.To(id), q)
+		list := answer.newCopyList()
+		list.buckets.last = endOf(answer.Last)
+		for _, x := range answer.Sums {
+			if x.Group < core.NoGroup || x.Group >= len(q.Types) {
+				return nil, errBadRequest
+			}
+			list.buckets.sums = append(list.buckets.sums, bucketSum{id, x.Bucket, x.Group, x.Sum})
 		}
-		return parseSums(b, id, len(c.types))
+		return list, err
 	})
 	if err != nil {
 		return nil, err
@@ -87,82 +89,82 @@ func (s *snapshotRead) askForSums(ctx context.Context) ([]bucketSum, error) {
 	return sums, nil
 }
 
-// localSums answers with the sums of this member's next buckets that have copies:
-//
-//	standing   see appendStanding
-//	last       the last token that the answer covers
-//	sums       bucket, group + 1 and sum of each
-func (r *Scanner) localSums(ctx context.Context, payload []byte) ([]byte, error) {
-	q := binenc.NewReader(payload)
-	types, first, maxCopies, maxBytes := readTypes(&q), ring.Token(q.Number()), q.Number(), q.Number()
-	if !q.Whole() {
-		return nil, errMalformed
+// sumsQuery asks a member for the sums of its next buckets that have copies.
+type sumsQuery struct {
+	Types               []string
+	First               ring.Token
+	MaxCopies, MaxBytes int // about how much of the store the answer may cover
+}
+
+type sumsAnswer struct {
+	answerHead
+	Last ring.Token // the last token that the answer covers
+	Sums []groupSum
+}
+
+// groupSum is the sum of one group in a bucket; see core.BucketSum.
+type groupSum struct {
+	Bucket snapshot.Bucket
+	Group  int
+	Sum    protocol.Sum
+}
+
+// localSums answers requestSums.
+func (r *Scanner) localSums(ctx context.Context, q sumsQuery) (out sumsAnswer, _ error) {
+	if q.MaxCopies < 0 || q.MaxBytes < 0 {
+		return out, errBadRequest
 	}
 	// Tokens are hashes, so the copies of any range have about the average size.
 	totals := r.Store.Totals()
-	copyBytes := max(uint64(totals.Bytes)/uint64(max(totals.Copies, 1)), 1)
-	limit := int(min(maxCopies, maxBytes/copyBytes, maxWindowCopies))
+	copyBytes := max(int(totals.Bytes)/max(totals.Copies, 1), 1)
+	limit := min(q.MaxCopies, q.MaxBytes/copyBytes, maxWindowCopies)
 
 	type shardSum struct {
 		core.BucketSum
 		shard int
 	}
 	all := make([]shardSum, 0, limit)
-	var standings []protocol.Standing
-	last := ring.Token(math.MaxUint64)
+	var reads []protocol.FillState
+	out.Last = math.MaxUint64
 	for shard := range protocol.Shards {
 		err := r.Engine.Do(ctx, shard, func(c *core.Core) {
-			sums, end := c.BucketSums(types, first, min(limit, limit/protocol.Shards+16))
+			sums, end := c.BucketSums(q.Types, q.First, min(limit, limit/protocol.Shards+16))
 			for _, x := range sums {
 				all = append(all, shardSum{x, shard})
 			}
-			last = min(last, end)
-			standings = append(standings, c.Standing())
+			out.Last = min(out.Last, end)
+			reads = append(reads, c.FillState())
 		})
 		if err != nil {
-			return nil, err
+			return out, err
 		}
 	}
 	slices.SortFunc(all, func(a, b shardSum) int { return cmp.Compare(a.First, b.First) })
-	var out []byte
 	for _, x := range all {
-		if x.First > last {
+		if x.First > out.Last { // some shard has not been read this far
 			break
 		}
 		bucket := snapshot.BucketAt(x.First, x.shard)
-		out = appendSum(appendGroup(binary.AppendUvarint(out, uint64(bucket)), x.Group), x.Sum)
+		out.Sums = append(out.Sums, groupSum{bucket, x.Group, x.Sum})
 		limit -= x.Copies
-		if limit <= 0 {
-			last = bucket.Tokens().Last
+		if limit <= 0 { // the other shards still add their sums for these tokens
+			out.Last = bucket.Tokens().Last
 		}
 	}
-	return append(binary.AppendUvarint(r.appendStanding(nil, standings), uint64(last)), out...), nil
-}
-
-func parseSums(b []byte, member string, types int) (*copyList, error) {
-	in := binenc.NewReader(b)
-	x := readStanding(&in)
-	x.buckets.last = endOf(ring.Token(in.Number()))
-	for in.More() {
-		sum := bucketSum{member, snapshot.Bucket(in.Number()), readGroup(&in, types), readSum(&in)}
-		x.buckets.sums = append(x.buckets.sums, sum)
-	}
-	if in.Bad() {
-		return nil, errMalformed
-	}
-	return x, nil
+	out.answerHead = r.headOf(reads)
+	return out, nil
 }
 
 // shardRange is the keys of one shard from a position up to a token, inclusive.
 type shardRange struct {
-	shard int
-	from  protocol.Position
-	to    ring.Token
+	Shard int
+	From  protocol.Position
+	To    ring.Token
 }
 
 // askForCopies asks each member that has sent sums for its copies in the buckets that isWanted
 // selects, if there are any. It shortens the page to the keys that all answers cover. It also returns
-// an attempt with the standings of the asked members.
+// an attempt with the fill states of the asked members.
 func (s *snapshotRead) askForCopies(ctx context.Context, isWanted func(member string, plan *bucketPlan) bool,
 ) (map[snapshot.Bucket][]*hashedCopy, *listAttempt, error) {
 	ranges := map[string][]shardRange{}
@@ -201,17 +203,17 @@ func (s *snapshotRead) rangesOf(isWanted func(*bucketPlan) bool) []shardRange {
 	var ranges [protocol.Shards][]shardRange
 	var isOpen [protocol.Shards]bool // the shard's previous bucket is wanted
 	for _, plan := range s.buckets {
-		r := shardRange{shard: plan.bucket.Shard(), from: startOf(plan.bucket)}
-		r.to = min(plan.bucket.Tokens().Last, ring.Token(s.last.At))
-		if r.from.Compare(s.after) <= 0 {
-			r.from = s.after
-			r.from.Key.Name += "\x00" // the next possible key
+		r := shardRange{Shard: plan.bucket.Shard(), From: startOf(plan.bucket)}
+		r.To = min(plan.bucket.Tokens().Last, ring.Token(s.last.At))
+		if r.From.Compare(s.after) <= 0 {
+			r.From = s.after
+			r.From.Key.Name += "\x00" // the next possible key
 		}
-		switch shard := r.shard; {
-		case !isWanted(plan) || s.endsBefore(r.from):
+		switch shard := r.Shard; {
+		case !isWanted(plan) || s.endsBefore(r.From):
 			isOpen[shard] = false
 		case isOpen[shard]:
-			ranges[shard][len(ranges[shard])-1].to = r.to
+			ranges[shard][len(ranges[shard])-1].To = r.To
 		default:
 			ranges[shard] = append(ranges[shard], r)
 			isOpen[shard] = true
@@ -226,166 +228,102 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 	last := s.last
 	var chunks [protocol.Shards]int
 	for len(ranges) > 0 {
-		shard := ranges[0].shard
-		b, err := s.scanner.request(ctx, member, kindRanges, appendRanges(appendTypes(nil, s.attempt.types), ranges))
+		shard := ranges[0].Shard
+		answer, err := requestRanges.Call(ctx, s.scanner.Peers.To(member), rangesQuery{s.attempt.types, ranges})
 		if err != nil {
 			return nil, err
 		}
-		var x *copyList
-		x, ranges, err = parseRangeCopies(b, len(s.attempt.types))
-		if err != nil {
-			return nil, err
+		if answer.Done < 0 || answer.Done > len(ranges) || answer.Done < len(ranges) && len(answer.Copies) == 0 {
+			return nil, errBadRequest
+		}
+		ranges = ranges[answer.Done:]
+		if len(ranges) > 0 {
+			ranges[0].From = answer.Next
+		}
+		x := answer.newCopyList()
+		for _, c := range answer.Copies {
+			k := protocol.Key{Type: c.Type, Name: c.Name}
+			found := foundKey{position: protocol.Position{At: uint64(k.Token()), Key: k}, agreed: replicaCopy{c.Stamp, c.Pages.unpack()}}
+			x.buckets.copies = append(x.buckets.copies, &hashedCopy{foundKey: found, group: c.Group, hash: c.Hash, isSaved: c.Stamp != ""})
 		}
 		if all != nil {
-			x.Standing = x.Standing.And(all.Standing)
+			x.FillState = x.FillState.And(all.FillState)
 			x.buckets.copies = append(all.buckets.copies, x.buckets.copies...)
 		}
 		all = x
 		chunks[shard]++
-		isUnfinished := len(ranges) > 0 && ranges[0].shard == shard
+		isUnfinished := len(ranges) > 0 && ranges[0].Shard == shard
 		if isUnfinished && chunks[shard] >= maxShardChunks {
 			// The answer was full, and has only copies of this shard.
 			end := all.buckets.copies[len(all.buckets.copies)-1].position
 			last = slices.MinFunc([]protocol.Position{last, end}, protocol.Position.Compare)
-			ranges = slices.DeleteFunc(ranges, func(r shardRange) bool { return r.shard == shard })
+			ranges = slices.DeleteFunc(ranges, func(r shardRange) bool { return r.Shard == shard })
 		}
 	}
 	all.buckets.last = last
 	return all, nil
 }
 
-// What follows a copy in an answer of localRanges.
-const (
-	notSaved     = iota // nothing: it is a tombstone, or its type is not saved
-	withPages           // its stamp and its pages
-	withoutPages        // its stamp; the pages are too large, and must be fetched
-)
+// rangesQuery asks a member for its copies in some ranges.
+type rangesQuery struct {
+	Types  []string
+	Ranges []shardRange
+}
 
-// localRanges answers with this member's copies in some ranges:
-//
-//	standing   see appendStanding
-//	rest       the ranges that the answer does not cover
-//	copies     type, name, group + 1 and hash of each, then notSaved, withPages or withoutPages
-func (r *Scanner) localRanges(ctx context.Context, payload []byte) ([]byte, error) {
-	q := binenc.NewReader(payload)
-	types, ranges := readTypes(&q), readShardRanges(&q)
-	if !q.Whole() || len(ranges) == 0 {
-		return nil, errMalformed
+type rangesAnswer struct {
+	answerHead
+	Done   int               // the number of ranges that the answer covers completely
+	Next   protocol.Position // where the next range continues, if there is one
+	Copies []rangeCopy
+}
+
+type rangeCopy struct {
+	Type, Name string
+	Group      int
+	Hash       protocol.Sum
+	Stamp      string      // "" for a tombstone, or a type that is not saved
+	Pages      packedPages // nil also if they are too large, and must be fetched
+}
+
+// localRanges answers requestRanges.
+func (r *Scanner) localRanges(ctx context.Context, q rangesQuery) (out rangesAnswer, _ error) {
+	isBad := func(x shardRange) bool { return x.Shard < 0 || x.Shard >= protocol.Shards || x.From.At > uint64(x.To) }
+	if len(q.Ranges) == 0 || slices.ContainsFunc(q.Ranges, isBad) {
+		return out, errBadRequest
 	}
-	out := make([]byte, 0, chunkBytes+protocol.MaxInlineBytes)
 	size := 0
 	add := func(x core.HashedCopy) bool {
-		before := len(out)
-		out = appendHashedCopy(out, x)
-		size += max(len(out)-before, (&protocol.SentCopy{Pages: x.Pages}).Size())
+		const isBackup = true
+		c := rangeCopy{Type: x.Key.Type, Name: x.Key.Name, Group: x.Group, Hash: x.Hash}
+		if n := pagesSize(x.Pages, isBackup); n > 0 {
+			c.Stamp = x.Stamp.String()
+			if size+n <= maxAnswerBytes {
+				c.Pages = packPages(x.Pages, isBackup)
+			}
+		}
+		out.Copies = append(out.Copies, c)
+		// Pages that were read count even if they are not sent, because they took the engine's time.
+		size += len(c.Type) + len(c.Name) + len(c.Stamp) + copyOverheadBytes + (&protocol.SentCopy{Pages: x.Pages}).Size()
 		return size < chunkBytes
 	}
-	var standings []protocol.Standing
-	for len(ranges) > 0 && size < chunkBytes {
-		var done bool
-		err := r.Engine.Do(ctx, ranges[0].shard, func(c *core.Core) {
-			ranges[0].from, done = c.HashedCopies(types, ranges[0].from, ranges[0].to, add)
-			standings = append(standings, c.Standing())
+	var reads []protocol.FillState
+	for out.Done < len(q.Ranges) && size < chunkBytes {
+		next := &q.Ranges[out.Done]
+		var isDone bool
+		err := r.Engine.Do(ctx, next.Shard, func(c *core.Core) {
+			next.From, isDone = c.HashedCopies(q.Types, next.From, next.To, add)
+			reads = append(reads, c.FillState())
 		})
 		if err != nil {
-			return nil, err
+			return out, err
 		}
-		if done {
-			ranges = ranges[1:]
+		if isDone {
+			out.Done++
 		}
 	}
-	return append(appendRanges(r.appendStanding(nil, standings), ranges), out...), nil
-}
-
-func appendHashedCopy(answer []byte, x core.HashedCopy) []byte {
-	const isBackup = true
-	answer = binenc.Append(binenc.Append(answer, x.Key.Type), x.Key.Name)
-	answer = appendSum(appendGroup(answer, x.Group), x.Hash)
-	switch size := pagesSize(x.Pages, isBackup); {
-	case size == 0:
-		return append(answer, notSaved)
-	case len(answer)+size > maxAnswerBytes:
-		return binenc.Append(append(answer, withoutPages), x.Stamp.String())
+	if out.Done < len(q.Ranges) {
+		out.Next = q.Ranges[out.Done].From
 	}
-	return appendPages(binenc.Append(append(answer, withPages), x.Stamp.String()), x.Pages, isBackup)
+	out.answerHead = r.headOf(reads)
+	return out, nil
 }
-
-func parseRangeCopies(b []byte, types int) (_ *copyList, rest []shardRange, _ error) {
-	in := binenc.NewReader(b)
-	list := readStanding(&in)
-	rest = readShardRanges(&in)
-	for in.More() {
-		k := protocol.Key{Type: in.Text(), Name: in.Text()}
-		x := &hashedCopy{group: readGroup(&in, types), hash: readSum(&in)}
-		x.position = protocol.Position{At: uint64(k.Token()), Key: k}
-		form := in.Byte()
-		x.isSaved = form != notSaved
-		if x.isSaved {
-			x.agreed.stamp = in.Text()
-		}
-		if form == withPages {
-			x.agreed.pages = in.Pages()
-		}
-		list.buckets.copies = append(list.buckets.copies, x)
-	}
-	if in.Bad() || len(rest) > 0 && len(list.buckets.copies) == 0 {
-		return nil, nil, errMalformed
-	}
-	return list, rest, nil
-}
-
-func appendTypes(dst []byte, types []string) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(types)))
-	for _, typ := range types {
-		dst = binenc.Append(dst, typ)
-	}
-	return dst
-}
-
-func readTypes(in *binenc.Reader) (types []string) {
-	for n := in.Number(); n > 0 && !in.Bad(); n-- {
-		types = append(types, in.Text())
-	}
-	return types
-}
-
-func appendRanges(dst []byte, ranges []shardRange) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(ranges)))
-	for _, r := range ranges {
-		dst = append(dst, byte(r.shard))
-		dst = binenc.Append(binenc.Append(binary.AppendUvarint(dst, r.from.At), r.from.Key.Type), r.from.Key.Name)
-		dst = binary.AppendUvarint(dst, uint64(r.to))
-	}
-	return dst
-}
-
-func readShardRanges(in *binenc.Reader) (ranges []shardRange) {
-	for n := in.Number(); n > 0 && !in.Bad(); n-- {
-		r := shardRange{shard: int(in.Byte())}
-		r.from = protocol.Position{At: in.Number(), Key: protocol.Key{Type: in.Text(), Name: in.Text()}}
-		r.to = ring.Token(in.Number())
-		if r.shard >= protocol.Shards || r.from.At > uint64(r.to) {
-			in.Fail()
-		}
-		ranges = append(ranges, r)
-	}
-	return ranges
-}
-
-func appendGroup(dst []byte, group int) []byte {
-	return binary.AppendUvarint(dst, uint64(group-core.NoGroup))
-}
-
-func readGroup(in *binenc.Reader, types int) int {
-	n := in.Number()
-	if n > uint64(types) {
-		in.Fail()
-	}
-	return int(n) + core.NoGroup
-}
-
-func appendSum(dst []byte, s protocol.Sum) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(dst, s[0]), s[1])
-}
-
-func readSum(in *binenc.Reader) protocol.Sum { return protocol.Sum{in.Number(), in.Number()} }

@@ -6,6 +6,7 @@
 //	list.go                  listings and queries, and the rule for majorities
 //	settle.go                keys whose replicas disagree, and large copies
 //	snapshot.go, buckets.go  backups, which compare sums and read each copy from one replica
+//	answers.go               what the answers of members have in common
 //	messages.go              undelivered messages and dead letters
 //
 // A result is complete, or the call fails. A Scanner is safe for concurrent use.

@@ -3,7 +3,6 @@ package scan
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -19,20 +18,22 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/due"
-	"chainmail/internal/binenc"
+	"chainmail/internal/syncx"
 	"chainmail/ring"
 	"chainmail/rpc"
 	"chainmail/transport"
 )
 
+var (
+	// retryBackoff is the pause before a retry, after the members' placements differed or too few answered.
+	retryBackoff = syncx.Backoff{First: 20 * time.Millisecond, Max: 160 * time.Millisecond}
+	// timeoutBackoff is how long an attempt waits for a member. It grows, so that slow members succeed in the end.
+	timeoutBackoff = syncx.Backoff{First: requestTimeout, Max: 32 * requestTimeout}
+)
+
 const (
-	// maxAnswerBytes is the maximum size of one member's answer, because package transport limits
-	// answers to 1 MiB. A larger state is fetched in chunks.
-	maxAnswerBytes = 768 << 10
-	minBudgetBytes = 64 << 10
-	// listRetryDelay is the first delay before a retry, after the members' placements differed or too few
-	// members answered.
-	listRetryDelay = 20 * time.Millisecond
+	// minAnswerBytes is the least that each member may send, however many are asked.
+	minAnswerBytes = 64 << 10
 	// unresponsiveTTL is how long a member that did not answer is skipped, provided that the others
 	// form majorities.
 	unresponsiveTTL = 5 * time.Second
@@ -133,7 +134,7 @@ func (r *Scanner) retry(ctx context.Context, failure rpc.Error, attempt func(con
 			why = retry.why
 		}
 		if !retry.immediately {
-			calls.Sleep(ctx, listRetryDelay<<min(try, 3))
+			syncx.Sleep(ctx, retryBackoff.Delay(try))
 			try++
 		}
 		if ctx.Err() != nil {
@@ -284,8 +285,7 @@ type listAttempt struct {
 
 // copyList is one member's contribution to a listing of keys: the matching copies that it stores.
 type copyList struct {
-	protocol.Standing
-	now       due.Wall
+	answerHead
 	isPartial bool // see protocol.Listing
 	more      bool
 	next      string // with more: the list continues after this name
@@ -309,7 +309,7 @@ func (r *Scanner) newListAttempt(try int, types ...string) (*listAttempt, error)
 	if err != nil {
 		return nil, err
 	}
-	return &listAttempt{placement: p, base: base, next: next, types: types, wait: requestTimeout << min(try, 5),
+	return &listAttempt{placement: p, base: base, next: next, types: types, wait: timeoutBackoff.Delay(try),
 		answers: map[string]*copyList{}, why: map[string]string{}}, nil
 }
 
@@ -317,20 +317,22 @@ func (r *Scanner) newListAttempt(try int, types ...string) (*listAttempt, error)
 // fails if too few members have answered.
 func (r *Scanner) askAll(ctx context.Context, c *listAttempt, q listQuery) error {
 	ids, skipped := r.membersToAsk(c)
-	ask := binenc.Append(binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After), q.before)
-	ask = binary.AppendUvarint(ask, uint64(q.Limit))
-	ask = binary.AppendUvarint(ask, uint64(min(max(calls.MaxPageBytes/max(len(ids), 1), minBudgetBytes), maxAnswerBytes)))
-	ask = append(appendBool(ask, q.Backup), byte(q.index), byte(q.direction))
-	ask = binenc.Append(ask, q.secondary)
-	for _, id := range skipped {
-		ask = binenc.Append(ask, id)
+	query := copiesQuery{
+		CopyQuery: protocol.CopyQuery{Index: q.index, Type: q.Type, Prefix: q.Prefix, Mark: q.secondary,
+			After: q.After, Before: q.before, Limit: q.Limit, Direction: q.direction, Without: skipped},
+		MaxBytes: max(calls.MaxPageBytes/max(len(ids), 1), minAnswerBytes),
+		IsBackup: q.Backup,
 	}
 	return r.askMajorities(ctx, c, ids, func(ctx context.Context, id string) (*copyList, error) {
-		b, err := r.request(ctx, id, kindCopies, ask)
-		if err != nil {
-			return nil, err
+		answer, err := requestCopies.Call(ctx, r.Peers.To(id), query)
+		list := answer.newCopyList()
+		list.isPartial = answer.IsPartial
+		list.more = answer.More
+		list.next = answer.Next
+		for _, x := range answer.Copies {
+			list.copies[x.Name] = replicaCopy{x.Stamp, x.Pages.unpack()}
 		}
-		return parseCopyList(b)
+		return list, err
 	})
 }
 
@@ -357,37 +359,27 @@ func (r *Scanner) askMajorities(ctx context.Context, c *listAttempt, ids []strin
 func (r *Scanner) askEach(ctx context.Context, c *listAttempt, ids []string, ask askFunc) error {
 	ctx, done := context.WithTimeout(ctx, c.wait)
 	defer done()
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	closed := false
-	for _, id := range ids {
-		wg.Go(func() {
-			x, err := ask(ctx, id)
-			if err == nil && x.Version < c.placement.Version {
-				err = fmt.Errorf("it does not know placement version %d yet", c.placement.Version)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				r.unresponsive.Store(id, time.Now().Add(unresponsiveTTL))
-				c.why[id] = err.Error()
-				// Both errors mean that this member is closing. The transport is checked too,
-				// because a member that has left the ring does not ask its own engine.
-				closed = closed || errors.Is(err, engine.ErrClosed) || errors.Is(err, transport.ErrClosed)
-				return
-			}
-			r.unresponsive.Delete(id)
-			c.answers[id] = x
-			c.now = max(c.now, x.now)
-			if x.isPartial {
-				c.why[id] = "it has keys that are not in the index yet; see: cluster index status"
-			}
-		})
+	for _, answer := range syncx.FanOut(ctx, ids, ask) {
+		id, x, err := answer.Target, answer.Value, answer.Err
+		if err == nil && x.Version < c.placement.Version {
+			err = fmt.Errorf("it does not know placement version %d yet", c.placement.Version)
+		}
+		switch {
+		case errors.Is(err, engine.ErrClosed) || errors.Is(err, transport.ErrClosed):
+			// This member is closing. One that has left the ring does not ask its own engine, only the transport.
+			return rpc.ErrClosed
+		case err != nil:
+			r.unresponsive.Store(id, time.Now().Add(unresponsiveTTL))
+			c.why[id] = err.Error()
+			continue
+		case x.isPartial:
+			c.why[id] = "it has keys that are not in the index yet; see: cluster index status"
+		}
+		r.unresponsive.Delete(id)
+		c.answers[id] = x
+		c.now = max(c.now, x.Now)
 	}
-	wg.Wait()
-	if closed {
-		return rpc.ErrClosed
-	}
+	// A newer placement may have replicas that this attempt has not asked.
 	for id, x := range c.answers {
 		if x.Version > c.placement.Version {
 			return retryLater("member %s does not know placement version %d yet, which %s has", r.ID, x.Version, id)
@@ -547,97 +539,70 @@ func (c *listAttempt) agreed(name string, sets [][]string) (have replicaCopy, me
 	return have, member
 }
 
-// localCopies lists this member's copies, as its contribution to a cluster-wide listing of keys.
-// The answer has these parts:
-//
-//	standing   see appendStanding
-//	partial    1 or 0, for protocol.Listing.IsPartial
-//	more       1 or 0; with 1, the name after which the list continues
-//	copies     name, stamp, and 1 with the pages or 0 without
-func (r *Scanner) localCopies(ctx context.Context, payload []byte) ([]byte, error) {
-	q := binenc.NewReader(payload)
-	typ, prefix, after, before := q.Text(), q.Text(), q.Text(), q.Text()
-	limit, budget, isBackup := int(min(q.Number(), 1<<16)), int(min(q.Number(), maxAnswerBytes)), q.Number() == 1
-	query := protocol.CopyQuery{Index: protocol.Index(q.Byte()), Type: typ, Prefix: prefix, Before: before}
-	query.Direction = protocol.Direction(q.Byte())
-	query.Mark = q.Text()
-	for q.More() {
-		query.Without = append(query.Without, q.Text())
+// copiesQuery asks a member for its part of a listing.
+type copiesQuery struct {
+	protocol.CopyQuery
+	MaxBytes int // of the answer, which has at least one copy
+	IsBackup bool
+}
+
+// copiesAnswer has the matching copies that one member stores, in the order of the query.
+type copiesAnswer struct {
+	answerHead
+	IsPartial bool // see protocol.Listing
+	More      bool
+	Next      string // with More: the list continues after this name
+	Copies    []listedCopy
+}
+
+type listedCopy struct {
+	Name, Stamp string
+	Pages       packedPages // nil if another member is to send them, or they are too large
+}
+
+// maxListedCopies is the most that package msgpack takes in one array.
+const maxListedCopies = 1 << 16
+
+// localCopies answers requestCopies.
+func (r *Scanner) localCopies(ctx context.Context, q copiesQuery) (out copiesAnswer, _ error) {
+	if q.Index >= protocol.Indexes || q.Direction > protocol.Backward || q.Limit < 1 {
+		return out, errBadRequest
 	}
-	if q.Bad() || query.Index >= protocol.Indexes || query.Direction > protocol.Backward {
-		return nil, errMalformed
-	}
-	var standings []protocol.Standing
-	var out []byte
-	n, full, isPartial := 0, false, false
+	maxCopies, maxBytes := min(q.Limit, maxListedCopies), min(q.MaxBytes, maxAnswerBytes)
+	var reads []protocol.FillState
+	sentBytes := 0
 	readBytes := 0 // a page ends at MaxPageBytes, so further copies would be read in vain
-	for more := true; more && !full; {
-		query.After = after
-		query.Limit = limit - n
-		l, err := r.Engine.Copies(ctx, query)
+	// The engine may return fewer copies than were asked for, so it can take several reads to fill the answer.
+	for isFull := false; !isFull; {
+		q.Limit = maxCopies - len(out.Copies)
+		l, err := r.Engine.Copies(ctx, q.CopyQuery)
 		if err != nil {
-			return nil, err
+			return out, err
 		}
-		standings = append(standings, l.Standing)
-		isPartial = isPartial || l.IsPartial
+		reads = append(reads, l.FillState)
+		out.IsPartial = out.IsPartial || l.IsPartial
+		out.More = l.More
+		out.Next = l.Next
 		for _, x := range l.Copies {
-			size := len(out)
-			out = binenc.Append(binenc.Append(out, x.Name), x.Stamp.String())
-			if x.Pages != nil && pagesSize(x.Pages, isBackup) <= budget {
-				out = appendPages(append(out, 1), x.Pages, isBackup)
-			} else {
-				out = append(out, 0)
+			listed := listedCopy{Name: x.Name, Stamp: x.Stamp.String()}
+			if x.Pages != nil && pagesSize(x.Pages, q.IsBackup) <= maxBytes {
+				listed.Pages = packPages(x.Pages, q.IsBackup)
 			}
-			if n > 0 && (len(out) > budget || readBytes >= calls.MaxPageBytes) {
-				out = out[:size]
-				full = true
+			sentBytes += len(listed.Name) + len(listed.Stamp) + len(listed.Pages) + copyOverheadBytes
+			if n := len(out.Copies); n > 0 && (sentBytes > maxBytes || readBytes >= calls.MaxPageBytes) {
+				out.More = true
+				out.Next = out.Copies[n-1].Name
+				isFull = true
 				break
 			}
-			n++
+			out.Copies = append(out.Copies, listed)
 			readBytes += x.Bytes
-			after = x.Name
 		}
-		if !full {
-			after = l.Next
-			more = l.More
-			full = more && (n >= limit || readBytes >= calls.MaxPageBytes)
-		}
+		q.After = l.Next
+		isFull = isFull || !l.More || len(out.Copies) >= maxCopies || readBytes >= calls.MaxPageBytes
 	}
-	head := appendBool(appendBool(r.appendStanding(nil, standings), isPartial), full)
-	if full {
-		head = binenc.Append(head, after)
-	}
-	return append(head, out...), nil
-}
-
-func pagesSize(ps []protocol.Page, isBackup bool) (n int) {
-	for _, p := range ps {
-		if isListedPage(p.Name, isBackup) {
-			n += protocol.PageSize(p.Name, p.Data)
-		}
-	}
-	return n
-}
-
-func parseCopyList(b []byte) (*copyList, error) {
-	in := binenc.NewReader(b)
-	x := readStanding(&in)
-	x.isPartial = in.Number() == 1
-	x.more = in.Number() == 1
-	if x.more {
-		x.next = in.Text()
-	}
-	for in.More() {
-		name, has := in.Text(), replicaCopy{stamp: in.Text()}
-		if in.Number() == 1 {
-			has.pages = in.Pages()
-		}
-		x.copies[name] = has
-	}
-	if in.Bad() {
-		return nil, errMalformed
-	}
-	return x, nil
+	out.answerHead = r.headOf(reads)
+	return out, nil
 }
 
 // checkIndex returns an error unless the query's secondary index is enforced. Otherwise a member without

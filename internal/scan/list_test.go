@@ -1,14 +1,25 @@
 package scan
 
-import "testing"
+import (
+	"testing"
 
-func FuzzCopyList(f *testing.F) {
-	f.Add([]byte("\x07\x01\x01\x09\x00\x01\x01k\x01k\x071.1.1@m\x01\x01\x01N\x01x"))
+	"chainmail/engine/protocol"
+	"chainmail/internal/msgpack"
+)
+
+func FuzzAnswers(f *testing.F) {
+	pages := packPages([]protocol.Page{{Name: "v", Data: []byte("x")}}, false)
+	f.Add(msgpack.Marshal(copiesAnswer{Copies: []listedCopy{{Name: "k", Stamp: "1.1.1@m", Pages: pages}}}))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		parseSums(data, "a", 2)
-		parseRangeCopies(data, 2)
-		if x, err := parseCopyList(data); err == nil && len(x.copies) > len(data) {
-			t.Errorf("%d bytes have %d copies", len(data), len(x.copies))
+		_, _ = msgpack.Unmarshal(data, new(sumsAnswer)), msgpack.Unmarshal(data, new(rangesAnswer))
+		var answer copiesAnswer
+		if msgpack.Unmarshal(data, &answer) != nil {
+			return
+		}
+		for _, x := range answer.Copies {
+			if n := len(x.Pages.unpack()); n > len(x.Pages) {
+				t.Errorf("%d bytes have %d pages", len(x.Pages), n)
+			}
 		}
 	})
 }

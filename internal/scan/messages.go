@@ -124,17 +124,18 @@ func explainQueues(ctx context.Context, r *Scanner, heads []admin.Message) {
 	ctx, done := context.WithTimeout(ctx, requestTimeout)
 	defer done()
 	isPaused := r.Log.Placement().Delivery.Paused
-	for i, why := range syncx.FanOut(heads[:min(len(heads), maxExplained)], func(m admin.Message) string {
+	explain := func(ctx context.Context, m admin.Message) (string, error) {
 		if isPaused {
-			return "delivery is paused"
+			return "delivery is paused", nil
 		}
 		from, to := protocol.Key{Type: m.From.Type, Name: m.From.Key}, protocol.Key{Type: m.To.Type, Name: m.To.Key}
 		x, err := r.Engine.Ask(ctx, messages.Explain(from, to, m.ID))
 		if err == nil && x.Code != protocol.CodeOK {
-			return "the receiver does not answer: " + x.Text
+			return "the receiver does not answer: " + x.Text, nil
 		}
-		return string(x.Body)
-	}) {
-		heads[i].Why = why
+		return string(x.Body), err
+	}
+	for i, why := range syncx.FanOut(ctx, heads[:min(len(heads), maxExplained)], explain) {
+		heads[i].Why = why.Value
 	}
 }

@@ -1,8 +1,6 @@
 package scan
 
 import (
-	"context"
-	"fmt"
 	"sync"
 	"time"
 
@@ -11,6 +9,7 @@ import (
 	"chainmail/engine/store"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/peer"
 )
 
 // requestTimeout is how long the first attempt waits for a member.
@@ -30,54 +29,29 @@ type Config struct {
 	Log    *coordinator.Coordinator
 	Engine *engine.Engine
 	Store  *store.Store
-	Member Member
+	Peers  peer.Network
 	Caller *calls.Caller // has the limits and the types of this program
 	Host   *host.Host    // decodes dead letters
 }
 
-// Member sends a request to the Scanner of another member. Package member implements it.
-type Member interface {
-	RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error)
-}
+// The requests between Scanners.
+var (
+	requestCopies = peer.Request[copiesQuery, copiesAnswer]{Kind: 0x58, Name: "copies", From: peer.Listed}
+	requestChunk  = peer.Request[chunkQuery, chunk]{Kind: 0x59, Name: "chunk of a copy", From: peer.Listed}
+	requestSums   = peer.Request[sumsQuery, sumsAnswer]{Kind: 0x5a, Name: "sums", From: peer.Listed}
+	requestRanges = peer.Request[rangesQuery, rangesAnswer]{Kind: 0x5b, Name: "ranges", From: peer.Listed}
+)
 
-// New returns a member's Scanner.
+// New returns a member's Scanner, which answers the requests of the others.
 func New(c Config) *Scanner {
 	r := &Scanner{Config: c}
 	r.listings = sync.OnceValue(func() chan struct{} {
 		return make(chan struct{}, max(r.Caller.Limits().QueuedBytes/calls.MaxPageBytes, 1))
 	})
+	mux := c.Peers.Mux()
+	requestCopies.Handle(mux, r.localCopies)
+	requestChunk.Handle(mux, r.localChunk)
+	requestSums.Handle(mux, r.localSums)
+	requestRanges.Handle(mux, r.localRanges)
 	return r
-}
-
-// Kinds of the requests between Scanners.
-const (
-	FirstKind uint8 = 0x58
-
-	kindCopies = FirstKind + iota - 1 // see list.go
-	kindCopy                          // see settle.go
-	kindSums                          // see buckets.go
-	kindRanges                        // see buckets.go
-)
-
-// request sends a request to a member. If that is this member, it answers the request directly.
-func (r *Scanner) request(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
-	if member == r.ID {
-		return r.Answer(ctx, kind, payload)
-	}
-	return r.Member.RequestMember(ctx, member, kind, payload)
-}
-
-// Answer answers a request from the Scanner of any member, including this one.
-func (r *Scanner) Answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
-	switch kind {
-	case kindCopies:
-		return r.localCopies(ctx, payload)
-	case kindCopy:
-		return r.localCopy(ctx, payload)
-	case kindSums:
-		return r.localSums(ctx, payload)
-	case kindRanges:
-		return r.localRanges(ctx, payload)
-	}
-	return nil, fmt.Errorf("request of kind %d is not known; do the members run the same version?", kind)
 }

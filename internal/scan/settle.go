@@ -2,7 +2,6 @@ package scan
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
@@ -13,7 +12,6 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/kinds"
-	"chainmail/internal/binenc"
 )
 
 // fetch returns the committed stamp and pages of a listed key whose pages the members' answers did
@@ -118,59 +116,65 @@ func committedStamp(ctx context.Context, e *engine.Engine, k protocol.Key) (prot
 // the copy has no state.
 func (r *Scanner) fetchCopy(ctx context.Context, member string, k protocol.Key, isBackup bool,
 ) (stamp string, pages map[string][]byte, err error) {
-	var all []byte
+	q := chunkQuery{largeCopy: largeCopy{Key: k, IsBackup: isBackup}}
+	var all packedPages
 	for {
-		q := binenc.Append(appendBool(binenc.Append(binenc.Append(nil, k.Type), k.Name), isBackup), stamp)
-		b, err := r.request(ctx, member, kindCopy, binary.AppendUvarint(q, uint64(len(all))))
+		c, err := requestChunk.Call(ctx, r.Peers.To(member), q)
+		if err == nil && c.From != 0 && c.From != q.From {
+			err = errBadRequest
+		}
 		if err != nil {
 			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, err)
 		}
-		in := binenc.NewReader(b)
-		now, total, from, part := in.Text(), in.Number(), in.Number(), in.Text()
-		if in.Bad() || from > uint64(len(all)) {
-			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, errMalformed)
+		all = append(all[:c.From], c.Data...)
+		if !c.More {
+			if pages = all.unpack(); pages == nil && len(all) > 0 { // nil would say that the key has no state
+				return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, errBadRequest)
+			}
+			return c.Stamp, pages, nil
 		}
-		stamp = now
-		all = append(all[:from], part...)
-		if uint64(len(all)) < total && part != "" {
-			continue
-		}
-		rest := binenc.NewReader(all)
-		if rest.Number() == 1 {
-			pages = rest.Pages()
-		}
-		return stamp, pages, nil
+		q.Stamp = c.Stamp
+		q.From = len(all)
 	}
 }
 
-// localCopy answers a member that fetches a key for a listing. It returns one chunk of this
-// member's copy of the key.
-func (r *Scanner) localCopy(ctx context.Context, payload []byte) ([]byte, error) {
-	q := binenc.NewReader(payload)
-	id := largeCopy{key: protocol.Key{Type: q.Text(), Name: q.Text()}, isBackup: q.Number() == 1, stamp: q.Text()}
-	from := q.Number()
-	if q.Bad() {
-		return nil, errMalformed
-	}
-	all := r.large.get(id)
-	if all == nil || from > uint64(len(all)) {
+// chunkQuery asks for a copy from an offset in its packedPages on. The first query has no Stamp.
+type chunkQuery struct {
+	largeCopy
+	From int
+}
+
+// chunk is a part of the packedPages of a copy. It is empty if the copy has no state.
+type chunk struct {
+	Stamp string // "" if there is no copy
+	From  int    // 0 if the member no longer has the copy of the query, and begins again with its current one
+	Data  []byte
+	More  bool
+}
+
+// localChunk answers requestChunk.
+func (r *Scanner) localChunk(ctx context.Context, q chunkQuery) (chunk, error) {
+	all := r.large.get(q.largeCopy)
+	if all == nil || q.From < 0 || q.From > len(all) {
 		var stamp protocol.Stamp
 		var pages []protocol.Page
-		if err := r.Engine.With(ctx, id.key, func(c *core.Core) { stamp, pages = c.State(id.key) }); err != nil {
-			return nil, err
+		if err := r.Engine.With(ctx, q.Key, func(c *core.Core) { stamp, pages = c.State(q.Key) }); err != nil {
+			return chunk{}, err
 		}
-		id.stamp = ""
-		from = 0
+		q.Stamp = ""
+		q.From = 0
 		if !stamp.IsZero() {
-			id.stamp = stamp.String()
+			q.Stamp = stamp.String()
 		}
-		all = appendBool(nil, pagesSize(pages, id.isBackup) > 0)
-		all = appendPages(all, pages, id.isBackup)
+		if pagesSize(pages, q.IsBackup) == 0 {
+			return chunk{Stamp: q.Stamp}, nil
+		}
+		all = packPages(pages, q.IsBackup)
 	}
-	end := min(from+maxAnswerBytes, uint64(len(all)))
-	r.large.keep(id, all, end < uint64(len(all)))
-	out := binary.AppendUvarint(binenc.Append(nil, id.stamp), uint64(len(all)))
-	return binenc.Append(binary.AppendUvarint(out, from), string(all[from:end])), nil
+	end := min(q.From+maxAnswerBytes, len(all))
+	c := chunk{Stamp: q.Stamp, From: q.From, Data: all[q.From:end], More: end < len(all)}
+	r.large.keep(q.largeCopy, all, c.More)
+	return c, nil
 }
 
 // largeCopies caches encoded copies while other members fetch them in chunks. Without it, the
@@ -181,9 +185,9 @@ type largeCopies struct {
 }
 
 type largeCopy struct {
-	key      protocol.Key
-	stamp    string
-	isBackup bool
+	Key      protocol.Key
+	Stamp    string
+	IsBackup bool
 }
 
 const (

@@ -15,6 +15,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/messages"
+	"chainmail/internal/binenc"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
 	"chainmail/rpc"
@@ -258,7 +259,7 @@ func fingerprintOf(b snapshot.Bucket, sources []bucketSum) *snapshot.Fingerprint
 	for _, x := range sources {
 		total = total.Xor(x.sum)
 	}
-	hash := sha256.Sum256(appendSum(nil, total))
+	hash := sha256.Sum256(binenc.AppendNumber(binenc.AppendNumber(nil, total[0]), total[1]))
 	return &snapshot.Fingerprint{Bucket: b, Hash: [16]byte(hash[:])}
 }
 

@@ -3,7 +3,6 @@ package scan
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -12,8 +11,8 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/peer"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
 	"chainmail/rpc"
@@ -22,32 +21,35 @@ import (
 // scriptedMembers answers for the members a, b, c and so on, which have at most one key. Each string
 // has a character for each member.
 type scriptedMembers struct {
-	Member
 	summed, read string // its state when it sends its sums and its copies; '-': it has no copy
 	standing     string // 'r': it is refilling; 'g': it has not filled the ranges that it gains
 }
 
 var scriptedKey = protocol.Key{Type: "kv", Name: "k"}
 
-func (m scriptedMembers) RequestMember(_ context.Context, id string, kind uint8, _ []byte) ([]byte, error) {
+func (m scriptedMembers) Mux() *peer.Mux { return new(peer.Mux) }
+
+func (m scriptedMembers) To(id string) peer.Destination {
 	i := id[0] - 'a'
-	out := append(appendBool(appendBool([]byte{0}, m.standing[i] != 'r'), m.standing[i] != 'g'), 0)
-	if kind == kindSums {
-		out = binary.AppendUvarint(out, math.MaxUint64)
-		if m.summed[i] == '-' {
-			return out, nil
+	head := answerHead{FillState: protocol.FillState{Holds: m.standing[i] != 'r', Gained: m.standing[i] != 'g'}}
+	mux := m.Mux()
+	requestSums.Handle(mux, func(context.Context, sumsQuery) (sumsAnswer, error) {
+		answer := sumsAnswer{answerHead: head, Last: math.MaxUint64}
+		if state := m.summed[i]; state != '-' {
+			answer.Sums = []groupSum{{Bucket: snapshot.BucketOf(scriptedKey.Token()), Sum: protocol.Sum{uint64(state)}}}
 		}
-		out = binary.AppendUvarint(out, uint64(snapshot.BucketOf(scriptedKey.Token())))
-		return appendSum(appendGroup(out, 0), protocol.Sum{uint64(m.summed[i])}), nil
-	}
-	out = appendRanges(out, nil)
-	if state := m.read[i]; state != '-' {
-		stamp := protocol.Stamp{Epoch: protocol.Epoch{Version: 1, Member: "a"}, Seq: uint64(state)}
-		pages := []protocol.Page{{Name: "v", Data: []byte{state}}}
-		out = appendHashedCopy(out,
-			core.HashedCopy{Key: scriptedKey, Stamp: stamp, Hash: protocol.Sum{stamp.Seq}, Pages: pages})
-	}
-	return out, nil
+		return answer, nil
+	})
+	requestRanges.Handle(mux, func(_ context.Context, q rangesQuery) (rangesAnswer, error) {
+		answer := rangesAnswer{answerHead: head, Done: len(q.Ranges)}
+		if state := m.read[i]; state != '-' {
+			stamp := protocol.Stamp{Epoch: protocol.Epoch{Version: 1, Member: "a"}, Seq: uint64(state)}
+			answer.Copies = []rangeCopy{{Type: scriptedKey.Type, Name: scriptedKey.Name, Hash: protocol.Sum{stamp.Seq},
+				Stamp: stamp.String(), Pages: packPages([]protocol.Page{{Name: "v", Data: []byte{state}}}, true)}}
+		}
+		return answer, nil
+	})
+	return mux.Answer
 }
 
 // attemptOn returns an attempt in the switch stage between two rings, or on a stable one.
@@ -90,7 +92,7 @@ func TestSnapshotTakesOnlyCommittedCopies(t *testing.T) {
 		{"only the old set agrees", "bcd", "1122", "1122", "....", "owner"},
 		{"the new replica is not filled", "bcd", "1121", "1121", "...g", "owner"},
 	} {
-		r := New(Config{Member: scriptedMembers{summed: x.summed, read: x.read, standing: x.standing}})
+		r := New(Config{Peers: scriptedMembers{summed: x.summed, read: x.read, standing: x.standing}})
 		s := snapshotRead{scanner: r, attempt: attemptOn(t, "abc", x.next), last: endOf(math.MaxUint64)}
 		got := "none"
 		err := cmp.Or(s.compareSums(t.Context()), s.readConfirmed(t.Context()), s.readDisputed(t.Context()))
@@ -110,7 +112,7 @@ func TestSumNeedsMajorityOfEachRange(t *testing.T) {
 	c := attemptOn(t, "abcd", "abcd")
 	all := protocol.TokenRange{Last: math.MaxUint64}
 	for i, id := range c.replicaSetsAt("kv", all.Last)[0] {
-		c.answers[id] = &copyList{Standing: protocol.Standing{Holds: true}}
+		c.answers[id] = &copyList{answerHead: answerHead{FillState: protocol.FillState{Holds: true}}}
 		if got, want := c.confirms("kv", all, c.rangeEnds(), nil, protocol.Sum{}), i == 2; got != want {
 			t.Errorf("with %d of 4 members: got %t, want %t", i+1, got, want)
 		}

@@ -2,24 +2,23 @@ package status
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 
 	"chainmail/admin"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/syncx"
 )
 
 // Explain helps to diagnose a key: it asks every member of the key's replica sets what it knows
 // about it. If the key is unavailable, Explanation.Why in the owner's answer has the reason.
 func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explanation, error) {
-	payload, err := json.Marshal(explainRequest{typ, []byte(key)})
-	if err != nil {
-		return nil, err
+	ask := func(ctx context.Context, id string) (admin.Explanation, error) {
+		return requestExplain.Call(ctx, r.Member.To(id), protocol.Key{Type: typ, Name: key})
 	}
-	var e admin.Explanation
-	if err := r.requestJSON(ctx, r.ID, kindExplain, payload, &e); err != nil {
+	e, err := ask(ctx, r.ID)
+	if err != nil {
 		return nil, err
 	}
 	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
@@ -27,25 +26,26 @@ func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explan
 	ids := slices.Concat(e.Replicas, e.Next, []string{e.Owner})
 	slices.Sort(ids)
 	ids = slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == "" })
-	return syncx.FanOut(ids, func(id string) admin.Explanation {
-		x := admin.Explanation{Member: id}
-		err := r.requestJSON(ctx, id, kindExplain, payload, &x)
-		if m, _ := r.Log.Placement().Member(id); m.StoreMissing { // its answer is about an empty store
-			err = errors.New("its store is missing; see: cluster status")
+	all := make([]admin.Explanation, len(ids))
+	for i, answer := range syncx.FanOut(ctx, ids, ask) {
+		all[i] = answer.Value
+		if m, _ := r.Log.Placement().Member(answer.Target); m.StoreMissing { // its answer is about an empty store
+			answer.Err = errors.New("its store is missing; see: cluster status")
 		}
-		if err != nil {
-			return admin.Explanation{Member: id, Error: err.Error(),
+		if answer.Err != nil {
+			all[i] = admin.Explanation{Member: answer.Target, Error: answer.Err.Error(),
 				Version: e.Version, Stage: e.Stage, Owner: e.Owner, Replicas: e.Replicas, Next: e.Next}
 		}
-		return x
-	}), nil
+	}
+	return all, nil
 }
 
-// explainRequest asks a member what it knows about a key, for diagnosis. The key is in bytes,
-// because a JSON string cannot hold keys that are not UTF-8.
-type explainRequest struct {
-	Type string
-	Key  []byte
+func (r *Reporter) localExplanation(ctx context.Context, k protocol.Key) (admin.Explanation, error) {
+	var e core.Explanation
+	if err := r.Engine.With(ctx, k, func(c *core.Core) { e = c.Explain(k) }); err != nil {
+		return admin.Explanation{}, err
+	}
+	return explanation(r.ID, &e), nil
 }
 
 func explanation(member string, e *core.Explanation) admin.Explanation {

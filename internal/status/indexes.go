@@ -5,14 +5,12 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/syncx"
 	"chainmail/ring"
 )
@@ -23,31 +21,39 @@ func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 	ctx, done := context.WithTimeout(ctx, countTimeout)
 	defer done()
 	p := r.Log.Placement()
-	return syncx.FanOut(definedIndexes(p), func(sum admin.IndexStatus) admin.IndexStatus {
-		c := membership.Constraint{Type: sum.Type, Index: sum.Index, IsUnique: sum.Unique}
-		if p.Constraints.Has(c) {
-			sum.Excluded = membership.MembersWithout(p, c)
-		} else {
-			sum.MissingOn = membership.MembersWithout(p, c)
+	all := definedIndexes(p)
+	ask := func(ctx context.Context, index admin.IndexStatus) (admin.IndexStatus, error) {
+		return r.indexStatus(ctx, p, index), nil
+	}
+	for i, answer := range syncx.FanOut(ctx, all, ask) {
+		all[i] = answer.Value
+	}
+	return all
+}
+
+// indexStatus completes the status of one index with the counts of all members on the ring.
+func (r *Reporter) indexStatus(ctx context.Context, p *membership.Placement, sum admin.IndexStatus) admin.IndexStatus {
+	c := membership.Constraint{Type: sum.Type, Index: sum.Index, IsUnique: sum.Unique}
+	if p.Constraints.Has(c) {
+		sum.Excluded = membership.MembersWithout(p, c)
+	} else {
+		sum.MissingOn = membership.MembersWithout(p, c)
+	}
+	ask := func(ctx context.Context, m ring.Member) (admin.IndexStatus, error) {
+		return requestIndex.Call(ctx, r.Member.To(m.ID), c)
+	}
+	for _, answer := range syncx.FanOut(ctx, p.Base, ask) {
+		if answer.Err != nil {
+			sum.Silent = append(sum.Silent, answer.Target.ID)
+			continue
 		}
-		name := sum.Type + "/" + sum.Index
-		if sum.Unique {
-			name += protocol.ClaimedSuffix
-		}
-		for _, s := range syncx.FanOut(p.Base, func(m ring.Member) (s admin.IndexStatus) {
-			if r.requestJSON(ctx, m.ID, kindIndexed, []byte(name), &s) != nil {
-				s.Silent = []string{m.ID}
-			}
-			return s
-		}) {
-			sum.Indexed = sum.Indexed + s.Indexed
-			sum.Unindexed = sum.Unindexed + s.Unindexed
-			sum.Failed = sum.Failed + s.Failed
-			sum.Silent = append(sum.Silent, s.Silent...)
-			sum.Problem = cmp.Or(sum.Problem, s.Problem)
-		}
-		return sum
-	})
+		sum.Indexed += answer.Value.Indexed
+		sum.Unindexed += answer.Value.Unindexed
+		sum.Failed += answer.Value.Failed
+		sum.Problem = max(sum.Problem, answer.Value.Problem) // the same one, whoever answers first
+	}
+	slices.Sort(sum.Silent)
+	return sum
 }
 
 // builtInterval is the interval at which the leader asks whether a new unique index is built.
@@ -57,7 +63,7 @@ const builtInterval = 2 * time.Second
 // the leader. It returns when ctx ends.
 func MarkBuiltIndexes(ctx context.Context, r *Reporter) {
 	isBuilding := func(p *membership.Placement) bool { return len(p.Building) > 0 }
-	for r.Log.Await(ctx, isBuilding) == nil && calls.Sleep(ctx, builtInterval) {
+	for r.Log.Await(ctx, isBuilding) == nil && syncx.Sleep(ctx, builtInterval) {
 		if !r.Log.IsLeader() {
 			continue
 		}
@@ -96,16 +102,19 @@ func definedIndexes(p *membership.Placement) (all []admin.IndexStatus) {
 
 // localIndexStatus returns how many of this member's copies are in a secondary index, and how many
 // are not yet. name is an actor type, a slash and a mark in a protocol.IndexSet.
-func localIndexStatus(r *Reporter, name string) (s admin.IndexStatus) {
-	typ, mark, _ := strings.Cut(name, "/")
-	index := strings.TrimSuffix(mark, protocol.ClaimedSuffix)
+func (r *Reporter) localIndexStatus(_ context.Context, c membership.Constraint) (s admin.IndexStatus, _ error) {
+	typ, index := c.Type, c.Index
+	mark := index
+	if c.IsUnique {
+		mark += protocol.ClaimedSuffix
+	}
 	totals := r.Store.Totals()
 	s.Indexed, s.Unindexed = totals.Indexed(typ, mark)
 	s.Failed, _ = totals.Indexed(typ, protocol.FailedPrefix+index)
 	if s.Unindexed+s.Failed > 0 {
 		s.Problem = r.Host.IndexProblem(typ, index)
 	}
-	return s
+	return s, nil
 }
 
 // failedIndexes returns, as TYPE/INDEX, the enforced indexes for which some copy on this member has failed.

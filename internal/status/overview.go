@@ -13,6 +13,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/peer"
 	"chainmail/internal/syncx"
 	"chainmail/ring"
 )
@@ -36,7 +37,7 @@ type activity struct {
 	Failed []protocol.Key
 }
 
-func (r *Reporter) localActivity(ctx context.Context) (activity, error) {
+func (r *Reporter) localActivity(ctx context.Context, _ peer.None) (activity, error) {
 	a := activity{Load: r.Caller.Measures.History(), Failed: r.Caller.Measures.FailedKeys()}
 	err := r.Engine.Each(ctx, func(c *core.Core) {
 		a.Hot = append(a.Hot, c.Hot()...)
@@ -94,12 +95,14 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 func (r *Reporter) activities(ctx context.Context, p *membership.Placement) []activity {
 	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()
-	return syncx.FanOut(p.Members, func(m membership.Member) (a activity) {
-		if r.requestJSON(ctx, m.ID, kindActivity, nil, &a) != nil {
-			return activity{}
-		}
-		return a
-	})
+	all := make([]activity, len(p.Members))
+	ask := func(ctx context.Context, m membership.Member) (activity, error) {
+		return requestActivity.Call(ctx, r.Member.To(m.ID), peer.None{})
+	}
+	for i, answer := range syncx.FanOut(ctx, p.Members, ask) {
+		all[i] = answer.Value // a silent member counts as idle
+	}
+	return all
 }
 
 // sumLoad adds up the calls of all members. Their newest interval ends at the given time.
@@ -172,13 +175,15 @@ func (r *Reporter) blockedKeys(ctx context.Context, all []activity) []admin.Bloc
 			add(k.Key)
 		}
 	}
-	checked := syncx.FanOut(keys, func(k protocol.Key) admin.BlockedKey {
-		views, _ := r.Explain(ctx, k.Type, k.Name) // fails only if this member is closing
-		if i := slices.IndexFunc(views, func(x admin.Explanation) bool { return x.Blocked }); i >= 0 {
-			return admin.BlockedKey{Type: k.Type, Key: k.Name, Why: views[i].Why}
+	checked := make([]admin.BlockedKey, len(keys))
+	explain := func(ctx context.Context, k protocol.Key) ([]admin.Explanation, error) {
+		return r.Explain(ctx, k.Type, k.Name)
+	}
+	for i, answer := range syncx.FanOut(ctx, keys, explain) { // Explain fails only if this member is closing
+		if j := slices.IndexFunc(answer.Value, func(x admin.Explanation) bool { return x.Blocked }); j >= 0 {
+			checked[i] = admin.BlockedKey{Type: answer.Target.Type, Key: answer.Target.Name, Why: answer.Value[j].Why}
 		}
-		return admin.BlockedKey{}
-	})
+	}
 	return slices.DeleteFunc(checked, func(k admin.BlockedKey) bool { return k.Why == "" })
 }
 

@@ -2,6 +2,7 @@ package status
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"math"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/store"
+	"chainmail/internal/peer"
 	"chainmail/internal/syncx"
 	"chainmail/ring"
 )
@@ -75,21 +77,38 @@ func (r *Reporter) countAll(ctx context.Context, p *membership.Placement) (count
 	ctx, done := context.WithTimeout(ctx, countTimeout)
 	defer done()
 	counts = map[string]map[string]store.TypeCount{}
-	answers := syncx.FanOut(p.Base, func(m ring.Member) map[string]store.TypeCount {
-		have := map[string]store.TypeCount{}
-		if record, _ := p.Member(m.ID); record.Down || r.requestJSON(ctx, m.ID, kindCount, nil, &have) != nil {
-			return nil
+	ask := func(ctx context.Context, m ring.Member) ([]typeCount, error) {
+		if record, _ := p.Member(m.ID); record.Down {
+			return nil, errors.New("it is down")
 		}
-		return have
-	})
-	for i, m := range p.Base {
-		if answers[i] == nil {
-			silent = append(silent, m.ID)
-		} else {
-			counts[m.ID] = answers[i]
+		return requestCounts.Call(ctx, r.Member.To(m.ID), peer.None{})
+	}
+	for _, answer := range syncx.FanOut(ctx, p.Base, ask) {
+		id := answer.Target.ID
+		if answer.Err != nil {
+			silent = append(silent, id)
+			continue
+		}
+		counts[id] = map[string]store.TypeCount{}
+		for _, x := range answer.Value {
+			counts[id][x.Type] = x.TypeCount
 		}
 	}
+	slices.Sort(silent)
 	return counts, silent
+}
+
+// typeCount is what one member stores of one type.
+type typeCount struct {
+	Type string
+	store.TypeCount
+}
+
+func (r *Reporter) localCounts(context.Context, peer.None) (all []typeCount, _ error) {
+	for typ, count := range r.Store.Totals().Types {
+		all = append(all, typeCount{typ, count})
+	}
+	return all, nil
 }
 
 // totals estimates the number of keys and bytes of each type in the cluster. The ring determines

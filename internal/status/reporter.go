@@ -1,22 +1,21 @@
 package status
 
 import (
-	"context"
-	"encoding/json"
-	"fmt"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
+	"chainmail/admin"
 	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
 	"chainmail/engine"
-	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/detector"
+	"chainmail/internal/peer"
 	"chainmail/transport"
 )
 
@@ -49,8 +48,7 @@ type Config struct {
 // Member gives a Reporter requests to other members, and this member's view of their reachability
 // and of its own health. Package member implements it.
 type Member interface {
-	// RequestMember sends a request to the Reporter of another member.
-	RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error)
+	peer.Network
 	// Links returns the broken links between members.
 	Links() detector.Links
 	// UnconfirmedBy is described at admin.MemberStatus.
@@ -70,69 +68,24 @@ type Member interface {
 // not enforce them.
 func (r *Reporter) ShowLimits(limits map[string]int) { r.limits.Store(&limits) }
 
-// New returns a member's Reporter.
+// The requests between Reporters.
+var (
+	requestStatus   = peer.Request[peer.None, admin.MemberStatus]{Kind: 0x50, Name: "member status", From: peer.Listed}
+	requestExplain  = peer.Request[protocol.Key, admin.Explanation]{Kind: 0x51, Name: "explain", From: peer.Listed}
+	requestCounts   = peer.Request[peer.None, []typeCount]{Kind: 0x52, Name: "counts", From: peer.Listed}
+	requestActivity = peer.Request[peer.None, activity]{Kind: 0x53, Name: "activity", From: peer.Listed}
+	requestIndex    = peer.Request[membership.Constraint, admin.IndexStatus]{Kind: 0x54, Name: "index status", From: peer.Listed}
+)
+
+// New returns a member's Reporter, which answers the requests of the others.
 func New(c Config) *Reporter {
 	r := &Reporter{Config: c}
 	r.events.more = make(chan struct{})
+	mux := c.Member.Mux()
+	requestStatus.Handle(mux, r.localStatus)
+	requestExplain.Handle(mux, r.localExplanation)
+	requestCounts.Handle(mux, r.localCounts)
+	requestActivity.Handle(mux, r.localActivity)
+	requestIndex.Handle(mux, r.localIndexStatus)
 	return r
-}
-
-// Kinds of the requests between Reporters.
-const (
-	kindStatus   uint8 = 0x50 + iota // the answer is a MemberStatus
-	kindExplain                      // an explainRequest; the answer is an Explanation
-	kindCount                        // the answer is the number of keys and bytes that the member holds, by type
-	kindActivity                     // the answer is an activity
-	kindIndexed                      // the name of a type, a slash and that of an index; the answer is an admin.IndexStatus
-)
-
-// request sends a request to a member. If that is this member, it answers the request directly.
-func (r *Reporter) request(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
-	if member == r.ID {
-		return r.Answer(ctx, kind, payload)
-	}
-	return r.Member.RequestMember(ctx, member, kind, payload)
-}
-
-// requestJSON sends a request to a member, which may be this one, and decodes its JSON answer into
-// out.
-func (r *Reporter) requestJSON(ctx context.Context, member string, kind uint8, payload []byte, out any) error {
-	b, err := r.request(ctx, member, kind, payload)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(b, out)
-}
-
-// Answer answers a request from the Reporter of any member, including this one.
-func (r *Reporter) Answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
-	switch kind {
-	case kindStatus:
-		return toJSON(r.localStatus(ctx))
-	case kindExplain:
-		var q explainRequest
-		if err := json.Unmarshal(payload, &q); err != nil {
-			return nil, err
-		}
-		var e core.Explanation
-		k := protocol.Key{Type: q.Type, Name: string(q.Key)}
-		if err := r.Engine.With(ctx, k, func(c *core.Core) { e = c.Explain(k) }); err != nil {
-			return nil, err
-		}
-		return json.Marshal(explanation(r.ID, &e))
-	case kindCount:
-		return json.Marshal(r.Store.Totals().Types)
-	case kindIndexed:
-		return json.Marshal(localIndexStatus(r, string(payload)))
-	case kindActivity:
-		return toJSON(r.localActivity(ctx))
-	}
-	return nil, fmt.Errorf("request of kind %d is not known; do the members run the same version?", kind)
-}
-
-func toJSON(v any, err error) ([]byte, error) {
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(v)
 }

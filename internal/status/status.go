@@ -9,12 +9,13 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/internal/peer"
 	"chainmail/internal/syncx"
 	"chainmail/internal/watchdog"
 )
 
 // localStatus returns this member's own status.
-func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) {
+func (r *Reporter) localStatus(ctx context.Context, _ peer.None) (admin.MemberStatus, error) {
 	st := r.Log.Status()
 	m, _ := r.Log.Placement().Member(r.ID)
 	m.ID = r.ID
@@ -121,10 +122,14 @@ func (r *Reporter) membersOf(ctx context.Context, p *membership.Placement) []adm
 	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()
 	servers := r.Log.Status()
-	members := syncx.FanOut(p.Members, func(m membership.Member) admin.MemberStatus {
-		s := admin.MemberStatus{Member: m}
-		if err := r.requestJSON(ctx, m.ID, kindStatus, nil, &s); err != nil {
-			s = admin.MemberStatus{Error: err.Error()}
+	members := make([]admin.MemberStatus, len(p.Members))
+	ask := func(ctx context.Context, m membership.Member) (admin.MemberStatus, error) {
+		return requestStatus.Call(ctx, r.Member.To(m.ID), peer.None{})
+	}
+	for i, answer := range syncx.FanOut(ctx, p.Members, ask) {
+		m, s := answer.Target, answer.Value
+		if answer.Err != nil {
+			s = admin.MemberStatus{Error: answer.Err.Error()}
 		}
 		s.Member = m
 		s.Role = "none"
@@ -135,8 +140,8 @@ func (r *Reporter) membersOf(ctx context.Context, p *membership.Placement) []adm
 				s.Leader = x.Leader
 			}
 		}
-		return s
-	})
+		members[i] = s
+	}
 	compareClocks(p, members)
 	return members
 }

@@ -11,8 +11,8 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/plural"
+	"chainmail/internal/syncx"
 )
 
 // stopPollInterval is the pause between two rounds of MayStop. Each asks all members.
@@ -29,7 +29,7 @@ func (r *Reporter) MayStop(ctx context.Context, ids ...string) error {
 			}
 			reason = err
 		}
-		if !calls.Sleep(ctx, stopPollInterval) {
+		if !syncx.Sleep(ctx, stopPollInterval) {
 			return errors.Join(ctx.Err(), reason)
 		}
 	}

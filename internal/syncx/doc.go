@@ -1,3 +1,3 @@
 // Package syncx has small tools for concurrent code: a mutex that works in virtual time, a wake-up
-// that never blocks, and concurrent calls for the elements of a list.
+// that never blocks, concurrent requests to several targets, and the backoff between retries.
 package syncx

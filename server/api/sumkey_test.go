@@ -13,8 +13,8 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/msgpack"
 	"chainmail/internal/test/testenv"
 )
 

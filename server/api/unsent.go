@@ -10,6 +10,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/internal/watchdog"
 	"chainmail/rpc"
 )
@@ -199,7 +200,7 @@ func (s *stream) Do(ctx context.Context, c calls.Call) (protocol.Result, error) 
 		return r, err
 	}
 	// Reserve first, or all waiting streams would read again at once.
-	for calls.Sleep(ctx, rand.N(stallTimeout/2)) {
+	for syncx.Sleep(ctx, rand.N(stallTimeout/2)) {
 		if s.add(bytes) {
 			r, err = s.read(ctx, c)
 			s.adjust(len(r.Body) - bytes)

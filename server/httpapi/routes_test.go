@@ -37,7 +37,9 @@ func TestMethod(t *testing.T) {
 		{strings.Repeat(" ", 2<<20), "", 400, "more than"},
 	} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "/guests/ada", strings.NewReader(x.body))
-		r.Header.Set("Idempotency-Key", x.idempotencyKey)
+		if x.idempotencyKey != "" {
+			r.Header.Set("Idempotency-Key", x.idempotencyKey)
+		}
 		if mux.ServeHTTP(w, r); w.Code != x.status || !strings.Contains(w.Body.String(), x.want) {
 			t.Errorf("%.20q: got %d %s, want %d with %s", x.body, w.Code, w.Body, x.status, x.want)
 		}

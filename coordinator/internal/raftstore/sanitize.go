@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"chainmail/coordinator/msgpack"
+	"chainmail/coordinator/command"
 )
 
 // SanitizingStore is a LogStore that returns no-ops in place of undecodable entries. Otherwise
@@ -17,7 +17,7 @@ import (
 //
 // All members must skip the same entries, even if they run different versions. An entry is
 // therefore skipped in only two cases: no version could have written it (see
-// msgpack.Meaningless), or an operator lists its index in Config.SkipEntries on all members. An
+// command.IsUndecodable), or an operator lists its index in Config.SkipEntries on all members. An
 // entry from a newer version is not skipped. Newer members apply it, so this one must stop.
 //
 // A leader replicates entries as this store returns them, so members with an older version also
@@ -87,7 +87,7 @@ func whyMeaningless(l *raft.Log) string {
 	switch l.Type {
 	case raft.LogNoop, raft.LogBarrier:
 	case raft.LogCommand:
-		if msgpack.Meaningless(l.Data) {
+		if command.IsUndecodable(l.Data) {
 			return "it is no command of any version"
 		}
 	case raft.LogConfiguration:

@@ -15,7 +15,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"chainmail/coordinator/msgpack"
+	"chainmail/coordinator/command"
 	"chainmail/internal/disk"
 	"chainmail/internal/watchdog"
 )
@@ -189,7 +189,7 @@ func verifyEntries(db CheckedStore, indexes, skip []uint64) error {
 		if isSkipped || l.Type != raft.LogCommand {
 			continue
 		}
-		if _, err := msgpack.DecodeCommand(l.Data); err != nil {
+		if _, err := command.Decode(l.Data); err != nil {
 			return fmt.Errorf("entry %d: %w; start the version of this program that wrote it. "+
 				"If there is none, list the entry in skip_entries on all members", i, err)
 		}

@@ -18,8 +18,8 @@ import (
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 	"chainmail/internal/disk"
 	"chainmail/internal/test/testenv"
 )
@@ -68,7 +68,7 @@ func wholeLog(t *testing.T) ([]byte, persistentState) {
 		t.Fatal(err)
 	}
 	for i := uint64(1); i <= 200; i++ {
-		b, err := msgpack.EncodeCommand(membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: int64(i)}}})
+		b, err := command.Encode(membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: int64(i)}}})
 		if err != nil {
 			t.Fatal(err)
 		}

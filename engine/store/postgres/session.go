@@ -10,11 +10,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"chainmail/engine/store"
+	"chainmail/internal/syncx"
 )
 
+var retryBackoff = syncx.Backoff{First: 50 * time.Millisecond, Max: 2 * time.Second}
+
 const (
-	firstWait = 50 * time.Millisecond
-	maxWait   = 2 * time.Second
 	// slowAfter is how long an attempt may take before it is logged.
 	slowAfter  = time.Second
 	closeLimit = time.Second
@@ -49,7 +50,6 @@ func (s *Backend) do(ctx context.Context, p pool, f func(context.Context, *pgx.C
 	case <-ctx.Done():
 	}
 	began := time.Now()
-	wait := firstWait
 	for tries := 1; ; tries++ {
 		if s.ctx.Err() != nil {
 			return store.ErrClosed
@@ -67,17 +67,14 @@ func (s *Backend) do(ctx context.Context, p pool, f func(context.Context, *pgx.C
 		if !passes(err) {
 			return err
 		}
+		wait := retryBackoff.Delay(tries - 1)
 		if took := time.Since(began); took+wait > s.cfg.RetryTimeout {
 			return fmt.Errorf("%w after %d tries in %s: %w", classOf(err), tries, took.Round(time.Millisecond), err)
 		}
 		s.retries.Add(1)
 		s.log.Warn("the database does not serve, trying again",
 			"member", s.cfg.Owner.Member, "attempt", tries, "elapsed", time.Since(began), "error", err)
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-		}
-		wait = min(2*wait, maxWait)
+		syncx.Sleep(ctx, wait)
 	}
 }
 

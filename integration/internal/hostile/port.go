@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"chainmail/coordinator"
+	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
-	"chainmail/coordinator/msgpack"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/msgpack"
+	"chainmail/internal/peer"
 	"chainmail/transport"
 )
 
@@ -147,8 +149,9 @@ func (a *Attacker) sendPeerRequests(ctx context.Context, to Target) {
 	all := a.peerRequests(to)
 	for i := range 20 {
 		q := pick(a, all...)
-		if a.rng.IntN(4) == 0 && q.kind != coordinator.KindPass {
-			q = peerRequest{"a request to pass on: " + q.what, coordinator.KindPass, append([]byte{q.kind}, q.body...), q.allowed}
+		if a.rng.IntN(4) == 0 && q.kind != coordinator.RequestRelay.Kind {
+			relayed := msgpack.Marshal(coordinator.RelayedRequest{Kind: q.kind, Payload: q.body})
+			q = peerRequest{"a relayed request: " + q.what, coordinator.RequestRelay.Kind, relayed, q.allowed}
 		}
 		intact := a.rng.IntN(3) > 0
 		if !intact {
@@ -184,19 +187,19 @@ func (a *Attacker) peerRequests(to Target) []peerRequest {
 			"cluster_name": to.Raft.ClusterName})
 	}
 	out := []peerRequest{
-		{"status", coordinator.KindStatus, nil, true},
-		{"placement", coordinator.KindPlacement, nil, true},
-		{"digest", coordinator.KindDigest,
+		{"status", coordinator.RequestStatus.Kind, msgpack.Marshal(peer.None{}), true},
+		{"placement", coordinator.RequestPlacement.Kind, msgpack.Marshal(peer.None{}), true},
+		{"digest", coordinator.RequestDigest.Kind,
 			msgpack.Marshal(map[string]any{"member": a.ID, "cluster_id": p.ClusterID,
 				"revision": p.Revision, "digest": a.rng.Uint64()}), true},
-		{"proof", coordinator.KindProof, msgpack.Marshal(map[string]any{"revision": p.Revision}), true},
-		{"join", coordinator.KindJoin, join(a.ID, pick(a, "127.0.0.1:1", "nowhere.invalid:1", victim.Address)), true},
-		{"a join in the name of a member", coordinator.KindJoin, join(victim.ID, pick(a, "127.0.0.1:1", victim.Address)), false},
-		{"a claim in the name of a member", coordinator.KindClaim, join(victim.ID, "127.0.0.1:1"), false},
-		{"a verdict in the name of a member", coordinator.KindVerdict,
+		{"proof", coordinator.RequestProof.Kind, msgpack.Marshal(map[string]any{"revision": p.Revision}), true},
+		{"join", coordinator.RequestJoin.Kind, join(a.ID, pick(a, "127.0.0.1:1", "nowhere.invalid:1", victim.Address)), true},
+		{"a join in the name of a member", coordinator.RequestJoin.Kind, join(victim.ID, pick(a, "127.0.0.1:1", victim.Address)), false},
+		{"a claim in the name of a member", coordinator.RequestClaim.Kind, join(victim.ID, "127.0.0.1:1"), false},
+		{"a verdict in the name of a member", coordinator.RequestVerdict.Kind,
 			msgpack.Marshal(map[string]any{"id": victim.ID, "incarnation": victim.Incarnation}), false},
 	}
-	for kind := uint8(0x50); kind < 0x5a; kind++ { // the requests of package report
+	for kind := uint8(0x50); kind <= 0x60; kind++ { // see package peer
 		out = append(out, peerRequest{"a question of members about keys", kind, a.noise(a.rng.IntN(20)), false})
 	}
 	thief, squatter := victim, victim
@@ -222,8 +225,9 @@ func (a *Attacker) peerRequests(to Target) []peerRequest {
 		{Abort: ref}, {Pause: ref},
 		{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1}}},
 	} {
-		if b, err := msgpack.EncodeCommand(c); err == nil {
-			out = append(out, peerRequest{fmt.Sprintf("a command for the log: %q", b), coordinator.KindPropose, b, false})
+		if b, err := command.Encode(c); err == nil {
+			out = append(out, peerRequest{fmt.Sprintf("a command for the log: %q", b), coordinator.RequestPropose.Kind,
+				msgpack.Marshal(b), false})
 		}
 	}
 	return out

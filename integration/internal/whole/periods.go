@@ -3,7 +3,7 @@ package whole
 import (
 	"sync"
 
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 )
 
 // periods counts periods of time, which may overlap.
@@ -56,7 +56,7 @@ func (w *world) beginFault() (end func()) {
 	return func() {
 		w.watches.Go(func() {
 			defer endPeriod()
-			for calls.Sleep(w.ctx, reconnectDelay) {
+			for syncx.Sleep(w.ctx, reconnectDelay) {
 				if w.checkStable() == nil {
 					return
 				}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -124,7 +124,7 @@ func (u *rollingUpdate) deploy(ring []int) bool {
 // signUp lets new keys take a number, look it up, and give it up again, until ctx ends. No key asks for
 // a number while it has one, so no two wait for each other.
 func (u *rollingUpdate) signUp(ctx context.Context, w *worker) {
-	for calls.Sleep(ctx, time.Duration(50+w.rnd.IntN(300))*time.Millisecond) {
+	for syncx.Sleep(ctx, time.Duration(50+w.rnd.IntN(300))*time.Millisecond) {
 		idle := 1 + w.rnd.IntN(idleNumbers)
 		u.checkQuery(w, idle, fmt.Sprint("idle", idle))
 

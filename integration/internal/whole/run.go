@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/coordinator"
-	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 )
 
 // Run carries out a script in a synctest bubble. It returns what was wrong, or "".
@@ -27,7 +27,7 @@ func (w *world) run() {
 	operator := newTasks()
 	defer operator.stop()
 	operator.start(func(ctx context.Context) {
-		for calls.Sleep(ctx, 5*time.Second) {
+		for syncx.Sleep(ctx, 5*time.Second) {
 			w.confirmHeldBack()
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/dedup"
+	"chainmail/internal/syncx"
 	"chainmail/internal/watchdog"
 	"chainmail/rpc"
 )
@@ -146,18 +147,15 @@ func (x *Caller) send(ctx context.Context, e *exchange) error {
 	return err
 }
 
-// minPause and maxPause bound the exponential backoff while no member accepts a message.
-const (
-	minPause = 10 * time.Millisecond
-	maxPause = 100 * time.Millisecond
-)
+// retryBackoff is the pause between attempts while no member accepts a message.
+var retryBackoff = syncx.Backoff{First: 10 * time.Millisecond, Max: 100 * time.Millisecond}
 
 // retry sends a call until it has a final result or its time is up. It sends the call again if no
 // member has accepted it, or if its outcome is unknown and repeating it is safe. A read that times out
 // fails with ErrUnavailable, because it changes nothing.
 func (x *Caller) retry(ctx context.Context, e *exchange) error {
 	began, repeatable := time.Now(), !e.OneWay && (e.Idempotent || e.ReadOnly)
-	for pause := minPause; ; pause = min(2*pause, maxPause) {
+	for try := 0; ; try++ {
 		err := x.attempt(ctx, e)
 		if err == nil {
 			return nil
@@ -182,7 +180,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			e.IsRepeat = !e.ReadOnly
 			e.First = cmp.Or(e.First, began)
 		} else {
-			Sleep(ctx, min(pause, time.Until(deadline)))
+			syncx.Sleep(ctx, min(retryBackoff.Delay(try), time.Until(deadline)))
 		}
 		if ctx.Err() != nil || time.Until(deadline) <= 0 {
 			if e.ReadOnly {
@@ -197,16 +195,6 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 // key has moved or is busy for a moment.
 func AsksForRetry(r *protocol.Result) bool {
 	return r.Code == protocol.CodeRedirect || r.AppCode == protocol.AppRetry && !r.HasSideEffects
-}
-
-// Sleep waits for d, or until ctx ends. It reports whether it has waited for all of d.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // final returns the error of a call whose last attempt has failed with err. That error may guarantee

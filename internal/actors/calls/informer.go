@@ -14,6 +14,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -167,7 +168,7 @@ func (w *informer) poll(ctx context.Context, id string) {
 		case <-ctx.Done():
 			return
 		}
-		if p.isLast || err != nil && !Sleep(ctx, retryInterval) || len(p.Changes) > 0 && !Sleep(ctx, pollInterval) {
+		if p.isLast || err != nil && !syncx.Sleep(ctx, retryInterval) || len(p.Changes) > 0 && !syncx.Sleep(ctx, pollInterval) {
 			return
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -85,7 +86,7 @@ func Poll(ctx context.Context, s Sender, c Call) ([]byte, error) {
 			return nil, ctx.Err()
 		case !mayRepeat(err):
 			return nil, err
-		case !Sleep(ctx, maxPause):
+		case !syncx.Sleep(ctx, retryBackoff.Max):
 			return nil, ctx.Err()
 		}
 	}

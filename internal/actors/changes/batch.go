@@ -10,11 +10,11 @@ import (
 
 // Cursor is where a watcher resumes polling: a position in one member's recent commits to the keys
 // with one name prefix. The zero Cursor starts after the newest commit.
-type Cursor struct{ log, seq uint64 }
+type Cursor struct{ Log, Seq uint64 }
 
 // Append appends the encoding of c.
 func (c Cursor) Append(dst []byte) []byte {
-	return binenc.AppendNumber(binenc.AppendNumber(dst, c.log), c.seq)
+	return binenc.AppendNumber(binenc.AppendNumber(dst, c.Log), c.Seq)
 }
 
 // ReadCursor decodes a watcher's position that Cursor.Append has encoded.

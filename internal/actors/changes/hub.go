@@ -216,9 +216,9 @@ func (h *Hub) collect(prefix protocol.Key, after Cursor, mayWait bool) (parts []
 	l = h.openLog(prefix)
 	l.polled = now
 	switch {
-	case after.log != l.id || after.seq < l.dropped || after.seq > l.last:
+	case after.Log != l.id || after.Seq < l.dropped || after.Seq > l.last:
 		return [][]byte{append(Cursor{l.id, l.last}.Append(nil), 1)}, l, nil
-	case after.seq == l.last && mayWait:
+	case after.Seq == l.last && mayWait:
 		l.waiting++
 		if l.changed == nil {
 			l.changed = make(chan struct{})
@@ -226,7 +226,7 @@ func (h *Hub) collect(prefix protocol.Key, after Cursor, mayWait bool) (parts []
 		return nil, l, l.changed
 	}
 	var first *list.Element
-	for at := l.entries.Back(); at != nil && at.Value.(*entry).seq > after.seq; at = at.Prev() {
+	for at := l.entries.Back(); at != nil && at.Value.(*entry).seq > after.Seq; at = at.Prev() {
 		first = at
 	}
 	parts = [][]byte{nil}
@@ -234,7 +234,7 @@ func (h *Hub) collect(prefix protocol.Key, after Cursor, mayWait bool) (parts []
 		e := at.Value.(*entry)
 		parts = append(parts, e.data)
 		size = size + len(e.data)
-		after.seq = e.seq
+		after.Seq = e.seq
 	}
 	parts[0] = append(after.Append(nil), 0)
 	return parts, l, nil

@@ -10,6 +10,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -33,7 +34,7 @@ const (
 func (h *Host) BuildIndexes(ctx context.Context, copies CopyLister, counter IndexCounter) {
 	types := slices.DeleteFunc(slices.Clone(h.cfg.Types), func(d *Type) bool { return len(d.indexes) == 0 })
 	nextRetry := map[*Type]time.Time{}
-	for pause := buildInterval; len(types) > 0 && calls.Sleep(ctx, pause); {
+	for pause := buildInterval; len(types) > 0 && syncx.Sleep(ctx, pause); {
 		pause = buildInterval
 		for _, d := range types {
 			var missing, failed []*Index

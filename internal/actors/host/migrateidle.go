@@ -11,6 +11,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/syncx"
 )
 
 const (
@@ -55,7 +56,7 @@ func (h *Host) MigrateIdle(ctx context.Context, copies CopyLister) {
 		}
 		// A rollout or a rollback ends the pause.
 		for ; pause >= migrateInterval; pause -= migrateInterval {
-			if !calls.Sleep(ctx, migrateInterval) {
+			if !syncx.Sleep(ctx, migrateInterval) {
 				return
 			}
 			now := h.cfg.Caller.Placements.Placement()

@@ -14,6 +14,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/messages"
+	"chainmail/internal/syncx"
 )
 
 // This file moves the outcomes for which an actor has no room to records, and reads them there. The
@@ -125,7 +126,7 @@ type writtenRecord struct {
 func (m *move) step() (isDone bool) {
 	r, err := m.h.ask(m.h.ctx, m.actor, protocol.MoveOutcomesMethod, dedup.AppendMoving(nil, m.saved...))
 	if err != nil {
-		calls.Sleep(m.h.ctx, batchWait)
+		syncx.Sleep(m.h.ctx, batchWait)
 		return false
 	}
 	if len(r.Body) == 0 {
@@ -182,7 +183,7 @@ func (h *Host) continueCallsOf(actor protocol.Key, idempotencyKey string) {
 	for {
 		var r protocol.Result
 		err := h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, &r)
-		if err != nil || r.Code == protocol.CodeOK || !calls.Sleep(h.ctx, batchWait) {
+		if err != nil || r.Code == protocol.CodeOK || !syncx.Sleep(h.ctx, batchWait) {
 			return
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/messages"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -399,10 +400,16 @@ const (
 // due to the cancellation. Run is then restarted after maxRunPause, if the activation still
 // exists.
 func (i *instance) superviseRun() {
-	for pause := minRunPause; ; pause = min(2*pause, maxRunPause) {
+	backoff := syncx.Backoff{First: minRunPause, Max: maxRunPause}
+	for failures := 0; ; {
 		began := time.Now()
 		ctx := i.workContext()
 		err := i.protected("Run", func() error { return i.d.Run(ctx) })
+		if time.Since(began) > maxRunPause { // it has worked for a while, so the backoff starts anew
+			failures = 0
+		}
+		pause := backoff.Delay(failures)
+		failures++
 		switch {
 		case i.ctx.Err() != nil: // the activation has ended; the @active marker starts the next one
 			return
@@ -413,17 +420,15 @@ func (i *instance) superviseRun() {
 			if !i.keepsRunning() {
 				return
 			}
-			pause = minRunPause / 2 // the loop doubles it
+			failures = 0
 			continue
 		case err == nil: // the work is done, and only a turn can remove the @active marker
 			i.sendInternal(doneMethod, nil)
 			return
-		case time.Since(began) > maxRunPause: // it has worked for a while, so the backoff starts anew
-			pause = minRunPause
 		}
 		i.h.log.Warn("background work failed and will be restarted",
 			"key", i.key.Hashed(), "error", i.redact(err), "pause", pause)
-		if !calls.Sleep(&i.ctx, pause) {
+		if !syncx.Sleep(&i.ctx, pause) {
 			return
 		}
 	}
@@ -457,7 +462,7 @@ func (i *instance) sendInternal(method string, body []byte) {
 		if wasHandled {
 			return
 		}
-		calls.Sleep(&i.ctx, time.Until(next))
+		syncx.Sleep(&i.ctx, time.Until(next))
 	}
 }
 

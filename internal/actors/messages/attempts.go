@@ -7,6 +7,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
+	"chainmail/internal/syncx"
 )
 
 // Verdict classifies the result of handling a durable message or a reminder, to decide whether it
@@ -116,7 +117,7 @@ func (a *Attempts) end(x *protocol.Executed, v Verdict, now due.Wall) (again boo
 	if v == Transient {
 		a.Count--
 	}
-	a.RetryAt = now.Add(min(firstBackoff<<min(uint(a.Retries), 8), maxBackoff))
+	a.RetryAt = now.Add(syncx.Backoff{First: firstBackoff, Max: maxBackoff}.Delay(int(a.Retries)))
 	a.Retries = a.Retries + 1
 	a.Running = 0
 	clear(a.Suspects[:])

@@ -7,7 +7,7 @@ import (
 )
 
 // These limits are part of the format of Raft entries. All versions must agree on them; see
-// Meaningless.
+// command.IsUndecodable.
 const (
 	// maxDepth limits the nesting of arrays and maps. The deepest message has 7 levels.
 	maxDepth = 16

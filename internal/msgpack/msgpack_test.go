@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"chainmail/coordinator/membership"
 )
 
 func TestLimitsAreCheckedBeforeAllocating(t *testing.T) {
@@ -63,49 +61,10 @@ func TestEachTypeIsScannedToItsEnd(t *testing.T) {
 }
 
 func TestMapsOfStructsAreRefused(t *testing.T) {
-	var v struct{ ByName map[string]membership.Type }
-	if err := Unmarshal([]byte{0x80}, &v); err == nil {
+	type named struct {
+		ByName map[string]struct{ Methods []string }
+	}
+	if err := CheckType(reflect.TypeFor[[]*named]()); err == nil {
 		t.Error("got no error")
-	}
-}
-
-func TestEmptyListsDifferFromNil(t *testing.T) {
-	for _, want := range []membership.Command{
-		{Format: 1, Change: &membership.ChangeCommand{}},
-		{Format: 1, Change: &membership.ChangeCommand{Members: []string{}}},
-		{Format: 1, Register: &membership.Register{}},
-		{Format: 1, Register: &membership.Register{Types: []membership.Type{}}},
-		{Format: 2, Delivery: &membership.DeliveryCommand{}},
-		{Format: 1, HoldBack: &membership.HeldBack{}},
-	} {
-		b, err := EncodeCommand(want)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, err := DecodeCommand(b); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%q: got %+v, %v, want %+v", b, got, err, want)
-		}
-	}
-}
-
-func TestUndecodableCommandsAreNotEncoded(t *testing.T) {
-	for _, c := range []membership.ChangeCommand{{Why: "\xff"}, {Add: make([]string, maxElements+1)}} {
-		if _, err := EncodeCommand(membership.Command{Change: &c}); err == nil {
-			t.Errorf("reason %q, %d members: got no error", c.Why, len(c.Add))
-		}
-	}
-}
-
-func TestCommandsOfOtherVersionsAreNotMeaningless(t *testing.T) {
-	for entry, want := range map[string]bool{
-		"":                                  true,
-		"\x01hello":                         true,
-		"\x63\x81\xa6Format\x62":            true,
-		"\x63\x82\xa6Format\x63\xa3New\x80": false,
-		"\x01{\"Format\":1}":                false,
-	} {
-		if got := Meaningless([]byte(entry)); got != want {
-			t.Errorf("%q: got %t, want %t", entry, got, want)
-		}
 	}
 }
