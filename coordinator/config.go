@@ -50,13 +50,10 @@ type Node interface {
 	// RingDigest returns a digest of the rings that this member builds for a placement. Members
 	// compare it to detect divergence.
 	RingDigest(p *membership.Placement) uint64
-	// PlacementDigest returns a digest of the part of a placement that members send each other
-	// outside Raft. See Coordinator.Proven.
-	PlacementDigest(p *membership.Placement) []byte
 	// OutdateCopy makes sure that this member's store has a nonce that is not in starts, the
 	// membership.Process.Starts of a copy of that store. The member then registers the nonce.
 	OutdateCopy(ctx context.Context, starts []uint64) error
-	// Seen returns the newest placement that a leader has sent to this member outside Raft, or nil
+	// Seen returns the newest placement that this member has fetched or has saved in its store, or nil
 	// unless that is newer than p. Recovery uses it.
 	Seen(ctx context.Context, p *membership.Placement) *membership.Placement
 }

@@ -40,7 +40,7 @@ type Coordinator struct {
 	*proposer
 	*rpcFilter
 	*comparison
-	*prover
+	*fetcher
 	*leader
 	*requestHandler
 
@@ -125,12 +125,12 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	d := &discovery{local: l, lookups: dns.NewCache(lookup)}
 	d.resolved.Store(&seeds{addrs: slices.DeleteFunc(slices.Clone(cfg.RetryJoin), isName)})
 	c := &Coordinator{local: l, discovery: d, proposer: &proposer{local: l, discovery: d},
-		rpcFilter: &rpcFilter{l, d}, prover: &prover{l, d}, closed: make(chan struct{})}
+		rpcFilter: &rpcFilter{l, d}, fetcher: &fetcher{local: l, discovery: d}, closed: make(chan struct{})}
 	c.comparison = &comparison{local: l, discovery: d, suspect: make(chan uint64, 1),
 		failed: make(chan struct{}), end: c.Close}
 	c.leader = &leader{local: l, discovery: d, proposer: c.proposer, nudge: make(chan struct{}, 1)}
 	c.requestHandler = &requestHandler{local: l, discovery: d, proposer: c.proposer,
-		comparison: c.comparison, prover: c.prover, leader: c.leader}
+		comparison: c.comparison, fetcher: c.fetcher, leader: c.leader}
 	c.addHandlers()
 	c.health.init(l)
 	c.wg.Go(c.accept)
@@ -238,8 +238,12 @@ func (c *local) otherVoters() []raft.Server {
 	})
 }
 
-// Placement returns the newest placement that this member has applied. It is empty until the
-// cluster is formed. It must not be changed.
+// Placement returns the newest committed placement that this member knows, from its Raft log or from
+// FetchPlacement. It is empty until the cluster is formed. It must not be changed.
+func (c *Coordinator) Placement() *membership.Placement { return c.fsm.newest.Load() }
+
+// Placement returns the placement after the last Raft entry that this member has applied. The parts of a
+// Coordinator use this one, because it fits Raft's configuration.
 func (c *local) Placement() *membership.Placement { return c.fsm.p.Load() }
 
 // PlacementsAfter returns the placements above a revision that this member has applied, oldest

@@ -21,6 +21,7 @@
 //	  validate.go, gate.go
 //	  election.go, redial.go,         quick elections, and peers that are down or have moved
 //	  addresses.go, noleader.go
+//	  fetch.go                        gets a placement sooner than Raft delivers it
 //	  digest.go                       detects members whose placements differ
 //	  requests.go, ratelimit.go       requests between members, and who may make them
 //	Forming and joining

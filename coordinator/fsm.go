@@ -18,12 +18,13 @@ import (
 // fsm is the raft.FSM. It applies committed entries and publishes each new placement to the
 // watchers. A slow watcher never blocks Raft.
 type fsm struct {
-	p          atomic.Pointer[membership.Placement]
-	term       atomic.Uint64  // term of the last applied command
-	index      atomic.Uint64  // index of the last applied entry
-	supports   admin.Versions // cluster versions that this binary supports
-	versionErr chan error     // capacity 1: why this binary is too old; see stopApplying
-	isTooOld   atomic.Bool    // stopApplying was called
+	p          atomic.Pointer[membership.Placement] // after the last applied entry
+	newest     atomic.Pointer[membership.Placement] // p, or a later one that was fetched; set under mu
+	term       atomic.Uint64                        // term of the last applied command
+	index      atomic.Uint64                        // index of the last applied entry
+	supports   admin.Versions                       // cluster versions that this binary supports
+	versionErr chan error                           // capacity 1: why this binary is too old; see stopApplying
+	isTooOld   atomic.Bool                          // stopApplying was called
 
 	mu       sync.Mutex
 	watchers map[*Watcher]struct{}
@@ -37,6 +38,7 @@ const maxRecentPlacements = 64
 func newFSM(supports admin.Versions) *fsm {
 	f := &fsm{supports: supports, watchers: map[*Watcher]struct{}{}, versionErr: make(chan error, 1)}
 	f.p.Store(&membership.Placement{})
+	f.newest.Store(f.p.Load())
 	return f
 }
 
@@ -91,8 +93,24 @@ func (f *fsm) set(p *membership.Placement) {
 	if len(f.recent) > maxRecentPlacements {
 		f.recent = slices.Delete(f.recent, 0, len(f.recent)-maxRecentPlacements)
 	}
+	f.publish(p)
+}
+
+// setFetched publishes a committed placement that Raft has not delivered yet.
+func (f *fsm) setFetched(p *membership.Placement) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.publish(p)
+}
+
+// publish makes p the newest placement, unless that is later. It wakes the watchers in any case, because
+// some read the applied placements. The caller holds mu.
+func (f *fsm) publish(p *membership.Placement) {
+	if p.Revision >= f.newest.Load().Revision {
+		f.newest.Store(p)
+	}
 	for w := range f.watchers {
-		w.deliver(p)
+		w.deliver(f.newest.Load())
 	}
 }
 
@@ -175,6 +193,7 @@ func (s snapshot) Persist(sink raft.SnapshotSink) error {
 func (snapshot) Release() {}
 
 // Watcher delivers the newest placement. A newer one replaces an older one that was not read yet.
+// It may deliver the same one again.
 type Watcher struct {
 	f *fsm
 	c chan *membership.Placement // capacity 1
@@ -204,7 +223,7 @@ func (f *fsm) watch() *Watcher {
 	w := &Watcher{f: f, c: make(chan *membership.Placement, 1)}
 	f.mu.Lock()
 	f.watchers[w] = struct{}{}
-	w.deliver(f.p.Load())
+	w.deliver(f.newest.Load())
 	f.mu.Unlock()
 	return w
 }

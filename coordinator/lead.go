@@ -42,7 +42,8 @@ func (c *leader) lead() {
 		case <-c.ctx.Done():
 			return
 		case <-leading:
-		case p := <-w.C():
+		case <-w.C():
+			p := c.Placement()
 			// Every member records its cluster on disk, so that it never forms or joins another
 			// one.
 			if err := errors.Join(c.Bind(p.ClusterID), c.noteFormed(p)); err != nil {

@@ -54,7 +54,7 @@ type survivor struct {
 	Written   time.Time             `json:"written"` // when its leader wrote the last entry; zero: unknown
 	Servers   []Server              `json:"servers"`
 	Placement *membership.Placement `json:"placement"` // after all entries, committed or not
-	// Seen is a newer placement that a leader has sent to this member outside Raft, or nil.
+	// Seen is a newer placement that this member has fetched outside Raft, or nil.
 	Seen *membership.Placement `json:"seen,omitempty"`
 }
 

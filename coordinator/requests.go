@@ -39,8 +39,8 @@ var (
 		Kind: 0x46, Name: "verdict", From: peer.Listed | peer.Subject, IsRateLimited: true}
 	// RequestRelay has a member send a request to the leader. The sender needs the permission for that request.
 	RequestRelay = peer.Request[RelayedRequest, []byte]{Kind: 0x47, Name: "relay", From: peer.Anyone, IsRateLimited: true}
-	// RequestProof is temporary.
-	RequestProof = peer.Request[proofRequest, proofAnswer]{Kind: 0x48, Name: "proof", From: peer.Anyone}
+	// RequestFetch returns any committed placement after a revision, as a membership.Snapshot, or nothing.
+	RequestFetch = peer.Request[uint64, []byte]{Kind: 0x48, Name: "fetch", From: peer.Anyone}
 	// RequestSurvivor returns what is left of a member's Raft state, for a recovery.
 	RequestSurvivor = peer.Request[peer.None, survivor]{Kind: 0x49, Name: "survivor", From: peer.Listed | peer.Server}
 	// RequestRecover replaces the whole Raft log, so a standby must not force it on a voter.
@@ -84,7 +84,7 @@ type requestHandler struct {
 	*discovery
 	*proposer
 	*comparison
-	*prover
+	*fetcher
 	*leader
 	mux     peer.Mux
 	limiter commandLimiter
@@ -99,7 +99,7 @@ func (c *requestHandler) addHandlers() {
 	RequestClaim.Handle(&c.mux, c.answerClaim)
 	RequestVerdict.Handle(&c.mux, func(ctx context.Context, q VerdictRequest) (VerdictAnswer, error) { return c.judge(ctx, q), nil })
 	RequestRelay.Handle(&c.mux, c.relayToLeader)
-	RequestProof.Handle(&c.mux, c.answerProof)
+	RequestFetch.Handle(&c.mux, c.answerFetch)
 	RequestSurvivor.Handle(&c.mux, c.readSurvivorState)
 	RequestRecover.Handle(&c.mux, func(ctx context.Context, n newLog) (peer.None, error) { return peer.None{}, c.installNewLog(ctx, n) })
 	RequestReserve.Handle(&c.mux, func(_ context.Context, v map[string]string) (peer.None, error) { return peer.None{}, c.reserve(v) })

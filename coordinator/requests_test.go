@@ -23,7 +23,6 @@ func sampleMessages() []any {
 		&claim, &joinRequest{claim, "default", "c1"}, &map[string]string{"a": "a:1", "b": "b:1"},
 		&VerdictRequest{process, "a:1", "c1"}, &VerdictAnswer{Verdict: membership.Duplicate, RunsAt: "a:2"},
 		&digestRequest{Member: "a", Digest: 1 << 63}, &digestAnswer{Known: true},
-		&proofRequest{7}, &proofAnswer{Digest: []byte{0xff}},
 		&Status{Servers: servers, LastContact: time.Second, Recovered: &membership.Recovery{Version: 5}},
 		&survivor{Written: time.Unix(1700000000, 5).UTC(), Servers: servers, Placement: p},
 		&newLog{Servers: servers, Snapshot: []byte{0xff}}, &membership.Result{Code: membership.CodeStale, Text: "ü"},

@@ -52,7 +52,7 @@ type Cluster interface {
 	// Report submits a report to Raft. It is called on a dedicated goroutine and may block until
 	// ctx is done.
 	Report(ctx context.Context, r core.Report) error
-	// WantPlacement asks for the newest placement in the local Raft log. It must not block.
+	// WantPlacement reports that another member has a newer placement. It must not block.
 	WantPlacement()
 }
 
@@ -133,7 +133,7 @@ type Engine struct {
 }
 
 // aggregator merges the reports and placements that each shard's core produces, so that the member
-// submits, saves or sends them only once. Its mutex lets all workers share it.
+// submits or saves them only once. Its mutex lets all workers share it.
 type aggregator struct {
 	mu sync.Mutex
 	*core.Aggregator
@@ -148,7 +148,7 @@ func (e *Engine) passes(x core.Effect) bool {
 	}
 	e.aggregator.mu.Lock()
 	defer e.aggregator.mu.Unlock()
-	return e.aggregator.Passes(e.Now(), x)
+	return e.aggregator.Passes(x)
 }
 
 // Start creates the cores and starts the engine's goroutines. The engine serves other members as
@@ -256,11 +256,10 @@ func (e *Engine) Close() error {
 	return nil
 }
 
-// SetPlacement passes a placement from the local Raft log to the cores. Older placements are
-// ignored. lead reports that this member is the Raft leader.
-func (e *Engine) SetPlacement(v *protocol.Placement, lead bool) {
+// SetPlacement passes a committed placement to the cores. Older placements are ignored.
+func (e *Engine) SetPlacement(v *protocol.Placement) {
 	if v != nil {
-		e.give(&core.PlacementChanged{Placement: e.assignments.prebuild(v, e.cfg.Core.Self), Lead: lead})
+		e.give(&core.PlacementChanged{Placement: e.assignments.prebuild(v, e.cfg.Core.Self)})
 	}
 }
 
@@ -286,46 +285,33 @@ func (e *Engine) Deliver(ms []protocol.Message, more bool) (refused []protocol.M
 	return refused
 }
 
-// deliver queues one message for the shards that it is addressed to, and reports whether it was
-// accepted. alone reports that no other message is about to follow.
+// deliver queues one message for its shard, and reports whether it was accepted. alone reports that no
+// other message is about to follow.
 func (e *Engine) deliver(m protocol.Message, alone bool) (taken bool) {
 	if !e.admit(&m) {
 		return false
 	}
-	in := &core.Recv{Msg: m}
-	isBackground := isTransfer(m.Body)
-	takers := core.Takers(in, protocol.Shards)
-	for _, w := range e.workers {
-		queue := &w.in
-		if isBackground {
-			queue = &w.transfers.inbox
-		}
-		if s := takers & w.shards; s != 0 && queue.offer(item{in: in, shards: s}) {
-			taken = true
-			if alone && !isBackground {
-				w.stepOrWake()
-			} else {
-				w.in.wakeLoop()
-			}
-		}
+	w := e.workers[int(m.Shard)%len(e.workers)]
+	queue, isBackground := &w.in, isTransfer(m.Body)
+	if isBackground {
+		queue = &w.transfers.inbox
 	}
-	if !taken {
+	if !queue.offer(item{in: &core.Recv{Msg: m}, shards: 1 << m.Shard}) {
 		e.refused.Add(1)
+		return false
 	}
-	return taken
-}
-
-// admit checks and prepares a message from another member before it is queued. It returns false
-// for a Prepare that exceeds the rate limit. For a new placement it computes the rings, so that
-// the cores do not have to.
-func (e *Engine) admit(m *protocol.Message) bool {
-	switch b := m.Body.(type) {
-	case *protocol.NewPlacement:
-		m.Body = &protocol.NewPlacement{Placement: e.assignments.prebuild(b.Placement, e.cfg.Core.Self)}
-	case *protocol.Prepare:
-		return e.prepares.take(m.From, b.Key, e.Now())
+	if alone && !isBackground {
+		w.stepOrWake()
+	} else {
+		w.in.wakeLoop()
 	}
 	return true
+}
+
+// admit returns false for a Prepare that exceeds the rate limit.
+func (e *Engine) admit(m *protocol.Message) bool {
+	b, isPrepare := m.Body.(*protocol.Prepare)
+	return !isPrepare || e.prepares.take(m.From, b.Key, e.Now())
 }
 
 // PeerLost tells the core that messages to a member may have been lost.
@@ -336,10 +322,6 @@ func (e *Engine) AnswersLost(member string) { e.give(&core.AnswersLost{Member: m
 
 // SetReach tells the core which members can reach each other, as far as this member knows.
 func (e *Engine) SetReach(r core.Reach) { e.give(&core.ReachChanged{Reach: r}) }
-
-// Behind tells the cores that the named member has a newer placement than the local Raft log, so
-// that they ask that member for it.
-func (e *Engine) Behind(member string) { e.give(&core.Behind{Member: member}) }
 
 // SaveMemory tells the cores whether this member is short of memory. While it is, they pause the
 // bulk copy of newly gained ranges.
@@ -490,7 +472,7 @@ func (w *worker) carryOut(x core.Effect) {
 	case *core.Send:
 		if w.cfg.Core.Durable && !core.Early(x) {
 			w.durable.add(x)
-		} else if w.passes(x) {
+		} else {
 			w.sends.add(&x.Msg)
 		}
 	}

@@ -143,7 +143,7 @@ func TestThreeMembers(t *testing.T) {
 		es = append(es, g.start(t, id, nil))
 	}
 	for _, e := range es {
-		e.SetPlacement(placement("a", "b", "c"), false)
+		e.SetPlacement(placement("a", "b", "c"))
 	}
 	for i := range 30 {
 		if r := add(t, es[i%3], fmt.Sprint("k", i%5), time.Minute); r.Code != protocol.CodeOK {
@@ -183,7 +183,7 @@ func TestDeadlines(t *testing.T) {
 		if r := ask("k"); r.Code != protocol.CodeUnavailable || !strings.Contains(r.Text, "no placement") {
 			t.Errorf("%+v", r)
 		}
-		e.SetPlacement(placement("a", "b", "c"), false) // b and c do not exist
+		e.SetPlacement(placement("a", "b", "c")) // b and c do not exist
 		for i := range 20 {
 			if r := ask(fmt.Sprint("k", i)); r.Code != protocol.CodeUnavailable && r.Code != protocol.CodeUnknownOutcome {
 				t.Errorf("%+v", r)
@@ -221,7 +221,7 @@ func TestPersistBeforeSend(t *testing.T) {
 		es = append(es, g.start(t, id, func(c *Config) { c.Store = stores[id] }))
 	}
 	for _, e := range es {
-		e.SetPlacement(placement("a", "b", "c"), false)
+		e.SetPlacement(placement("a", "b", "c"))
 	}
 	var wg sync.WaitGroup
 	for w := range 8 {
@@ -245,7 +245,7 @@ func TestStoreFailure(t *testing.T) {
 	g := newGroup()
 	s := newMemory(0)
 	e := g.start(t, "a", func(c *Config) { c.Store = s })
-	e.SetPlacement(placement("a"), false)
+	e.SetPlacement(placement("a"))
 	if r := add(t, e, "k", time.Minute); r.Code != protocol.CodeOK {
 		t.Fatalf("%+v", r)
 	}
@@ -277,7 +277,7 @@ func TestStoreFailure(t *testing.T) {
 // A member with a full queue refuses callers immediately, and accepts them again afterwards.
 func TestTooMuchWaits(t *testing.T) {
 	e := newGroup().start(t, "a", oneWorker)
-	e.SetPlacement(placement("a"), false)
+	e.SetPlacement(placement("a"))
 	stopped, goOn := make(chan struct{}), make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -313,7 +313,7 @@ func TestTooMuchWaits(t *testing.T) {
 func TestCloseWithCalls(t *testing.T) {
 	g := newGroup()
 	e := g.start(t, "a", nil)
-	e.SetPlacement(placement("a", "b", "c"), false)
+	e.SetPlacement(placement("a", "b", "c"))
 	var wg sync.WaitGroup
 	for i := range 50 {
 		wg.Go(func() {
@@ -347,7 +347,7 @@ func TestPanic(t *testing.T) {
 		hs["bad"] = func(protocol.Pages, string, []byte) ([]byte, []protocol.Change, error) { panic("oops") }
 		c.Runner = Kinds(hs)
 	})
-	e.SetPlacement(placement("a"), false)
+	e.SetPlacement(placement("a"))
 	for range 3 {
 		r, err := e.Ask(context.Background(), protocol.Request{Key: protocol.Key{Type: "bad", Name: "k"}, Method: "m"})
 		if err != nil || r.AppCode != protocol.AppInvalid || !strings.Contains(r.Text, "oops") {
@@ -378,8 +378,8 @@ func TestReports(t *testing.T) {
 	v := placement("a", "b")
 	v.Stage, v.Version, v.StageBegan, v.StepBegan = protocol.Switch, 3, 3, 2
 	v.Base, v.Target = v.Base[:1], v.Next // b joins, and fills from a, the only source
-	g.start(t, "a", nil).SetPlacement(v, false)
-	e.SetPlacement(v, false)
+	g.start(t, "a", nil).SetPlacement(v)
+	e.SetPlacement(v)
 	select {
 	case <-done:
 	case <-time.After(time.Minute):
@@ -400,7 +400,7 @@ func BenchmarkLocalAsk(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer e.Close()
-	e.SetPlacement(placement("a"), false)
+	e.SetPlacement(placement("a"))
 	b.ReportAllocs()
 	for b.Loop() {
 		if r := add(b, e, "k", 5*time.Second); r.Code != protocol.CodeOK {

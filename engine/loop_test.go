@@ -31,7 +31,7 @@ func startProbe(t *testing.T, f func(method string) error, edit func(*Config)) *
 			edit(c)
 		}
 	})
-	e.SetPlacement(placement("a"), false)
+	e.SetPlacement(placement("a"))
 	return e
 }
 

@@ -52,7 +52,7 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 		case 0:
 			body = &protocol.CopyRanges{}
 		case 1:
-			body = &protocol.WantNewPlacement{}
+			body = &protocol.LossCheck{}
 		case 2:
 			body = &protocol.Ask{Request: protocol.Request{Body: make([]byte, r.IntN(2*maxBatchBytes))}}
 		case 3:
@@ -106,7 +106,7 @@ func TestOneFrameForATurn(t *testing.T) {
 			es[id] = g.start(t, id, oneWorker)
 		}
 		for _, e := range es {
-			e.SetPlacement(placement("a", "b", "c"), false)
+			e.SetPlacement(placement("a", "b", "c"))
 		}
 		for i := range 100 {
 			if r := add(t, es["a"], fmt.Sprint("k", i), time.Minute); r.Code != protocol.CodeOK {

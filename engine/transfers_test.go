@@ -202,7 +202,7 @@ func TestThrottleChargesWork(t *testing.T) {
 			v := placement("a")
 			v.Revision, v.Version, v.StageBegan, v.StepBegan = 2, 2, 2, 2
 			v.Stage = protocol.Copy
-			e.SetPlacement(v, false)
+			e.SetPlacement(v)
 			synctest.Wait()
 			w := e.workers[0]
 			queueTogether(t, e, []string{"x"}, 2*credit, body)

@@ -26,7 +26,7 @@ func TestWorkers(t *testing.T) {
 		es = append(es, g.start(t, id, func(c *Config) { c.Workers, c.Store = workers, stores[id] }))
 	}
 	for _, e := range es {
-		e.SetPlacement(placement("a", "b", "c"), false)
+		e.SetPlacement(placement("a", "b", "c"))
 	}
 	const keys, writes = 40, 25
 	var wg sync.WaitGroup

@@ -68,7 +68,7 @@ func (id *Identity) numbers() []*uint64 {
 const (
 	helloMagic   = "CML\n"
 	refusedMagic = "CMLX"
-	protocol     = 13
+	protocol     = 14
 	headLen      = 8 // bytes read first, to identify a handshake message
 	helloFixed   = 10
 	maxHello     = 600

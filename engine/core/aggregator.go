@@ -2,14 +2,12 @@ package core
 
 import "chainmail/engine/protocol"
 
-// Aggregator merges the member-wide effects of a member's Cores: placements to save or send, and
+// Aggregator merges the member-wide effects of a member's Cores: placements to save, and
 // reports to Raft. It drops an effect that another shard has already produced, and holds back a
 // report until all shards have made it. It is not safe for concurrent use.
 type Aggregator struct {
 	shards  int
-	saved   uint64                   // revision of the newest placement that was given to the store
-	told    uint64                   // revision of the newest placement that was sent to others
-	pushed  map[string]protocol.Time // when it was last sent to each member
+	saved   uint64 // revision of the newest placement that was given to the store
 	reports [protocol.ReportSingle + 1]joined
 }
 
@@ -22,16 +20,14 @@ type joined struct {
 
 // NewAggregator returns an Aggregator for a member with the given number of shards.
 func NewAggregator(shards int) *Aggregator {
-	return &Aggregator{shards: shards, pushed: map[string]protocol.Time{}}
+	return &Aggregator{shards: shards}
 }
 
-// Concerns reports whether x is a member-wide effect, which several shards may emit: saving or
-// sending a placement, or a report to Raft. The caller must filter these with Aggregator.Passes.
+// Concerns reports whether x is a member-wide effect, which several shards may emit: saving
+// a placement, or a report to Raft. The caller must filter these with Aggregator.Passes.
 // All other effects are carried out unconditionally.
 func Concerns(x Effect) bool {
 	switch x := x.(type) {
-	case *Send:
-		return x.Msg.Body.Kind() == protocol.KindNewPlacement
 	case *Persist:
 		return x.Placement != nil
 	case *Report:
@@ -40,10 +36,10 @@ func Concerns(x Effect) bool {
 	return false
 }
 
-// Passes reports whether the caller should carry out the member-wide effect x at time now. It
+// Passes reports whether the caller should carry out the member-wide effect x. It
 // reports false if x duplicates the effect of another shard, or is a report that other shards have
 // yet to make. Call it only after all writes that x must wait for are durable.
-func (j *Aggregator) Passes(now protocol.Time, x Effect) bool {
+func (j *Aggregator) Passes(x Effect) bool {
 	switch x := x.(type) {
 	case *Report:
 		return j.report(x)
@@ -51,26 +47,7 @@ func (j *Aggregator) Passes(now protocol.Time, x Effect) bool {
 		newer := x.Placement.Revision > j.saved
 		j.saved = max(j.saved, x.Placement.Revision)
 		return newer
-	case *Send:
-		return j.push(now, x.Msg.To, x.Msg.Body.(*protocol.NewPlacement).Placement.Revision)
 	}
-	return true
-}
-
-// push reports whether the placement with the given revision should be sent to member to. One
-// message is enough for all shards, because the recipient passes it to each of its own.
-func (j *Aggregator) push(now protocol.Time, to string, revision uint64) bool {
-	last, sent := j.pushed[to]
-	switch {
-	case revision < j.told: // this shard does not know the newest placement yet
-		return true
-	case revision > j.told:
-		j.told = revision
-		clear(j.pushed)
-	case sent && now-last < askPlacementEvery:
-		return false
-	}
-	j.pushed[to] = now
 	return true
 }
 

@@ -10,43 +10,32 @@ import (
 func TestJoint(t *testing.T) {
 	j := NewAggregator(2)
 	placement := func(revision uint64) *Persist { return &Persist{Placement: &protocol.Placement{Revision: revision}} }
-	push := func(to string, revision uint64) *Send {
-		return &Send{Msg: protocol.Message{To: to, Body: &protocol.NewPlacement{Placement: &protocol.Placement{Revision: revision}}}}
-	}
 	for i, x := range []struct {
-		now    protocol.Time
 		effect Effect
 		passes bool
 	}{
 		// A report waits for all shards, for the same stage.
-		{0, &Report{protocol.ReportCopied, 5, 0}, false},
-		{0, &Report{protocol.ReportCopied, 5, 0}, false},
-		{0, &Report{protocol.ReportFilled, 5, 1}, false},
-		{0, &Report{protocol.ReportCopied, 5, 1}, true},
-		{0, &Report{protocol.ReportFilled, 7, 0}, false},
-		{0, &Report{protocol.ReportFilled, 5, 1}, false},
-		{0, &Report{protocol.ReportFilled, 7, 1}, true},
+		{&Report{protocol.ReportCopied, 5, 0}, false},
+		{&Report{protocol.ReportCopied, 5, 0}, false},
+		{&Report{protocol.ReportFilled, 5, 1}, false},
+		{&Report{protocol.ReportCopied, 5, 1}, true},
+		{&Report{protocol.ReportFilled, 7, 0}, false},
+		{&Report{protocol.ReportFilled, 5, 1}, false},
+		{&Report{protocol.ReportFilled, 7, 1}, true},
 		// When it is repeated, it waits again.
-		{0, &Report{protocol.ReportFilled, 7, 1}, false},
-		{0, &Report{protocol.ReportFilled, 7, 0}, true},
-		{0, &Report{protocol.ReportSingle, 7, 0}, true},
+		{&Report{protocol.ReportFilled, 7, 1}, false},
+		{&Report{protocol.ReportFilled, 7, 0}, true},
+		{&Report{protocol.ReportSingle, 7, 0}, true},
 		// The placement in the store never goes back.
-		{0, placement(3), true},
-		{0, placement(3), false},
-		{0, placement(4), true},
-		{0, placement(3), false},
-		// Each member is sent a placement once.
-		{0, push("a", 4), true},
-		{1, push("a", 4), false},
-		{1, push("b", 4), true},
-		{2, push("a", 5), true},
-		{askPlacementEvery + 1, push("a", 5), false},
-		{askPlacementEvery + 2, push("a", 5), true},
+		{placement(3), true},
+		{placement(3), false},
+		{placement(4), true},
+		{placement(3), false},
 	} {
 		if !Concerns(x.effect) {
 			t.Errorf("%d: Joint is not asked about %+v", i, x.effect)
 		}
-		if got := j.Passes(x.now, x.effect); got != x.passes {
+		if got := j.Passes(x.effect); got != x.passes {
 			t.Errorf("%d: %+v passes: %t", i, x.effect, got)
 		}
 	}

@@ -122,7 +122,7 @@ func (c *callers) finish(p *Call, r protocol.Result) {
 		// The member names another owner, so it has a newer placement. Ask for that placement, not
 		// for the key again.
 		if r.Owner != "" && r.Owner != p.sentTo {
-			c.cluster.wantNewer(p.sentTo, r.Version)
+			c.cluster.wantNewer(r.Version)
 		}
 		c.retryLater(p, fmt.Sprintf("%s redirected to %q: %s", p.sentTo, r.Owner, r.Text))
 		return

@@ -2,7 +2,6 @@ package core
 
 import (
 	"cmp"
-	"slices"
 
 	"chainmail/engine/protocol"
 )
@@ -121,13 +120,11 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 	case *Loaded:
 		c.loaded(in)
 	case *PlacementChanged:
-		c.learn(in)
+		c.adopt(in.Placement)
 	case *PeerLost:
 		c.router.peerLost(in.Member)
 	case *AnswersLost:
 		c.router.answersLost(in.Member)
-	case *Behind:
-		c.cluster.send(in.Member, &protocol.WantNewPlacement{Revision: c.cluster.revision()})
 	case *ReachChanged:
 		c.learnReach(in.Reach)
 	case *Drain:
@@ -210,43 +207,6 @@ func (c *Core) receiveOwn() {
 	clear(c.cluster.own)
 	c.cluster.own = c.cluster.own[:0]
 	c.owner.proposer.sendRounds()
-}
-
-// learn adopts a placement from the local Raft log. If this member is the Raft leader and the
-// placement is urgent, shard 0 also pushes it to the other members. Raft itself tells followers of
-// a commit only with its next message. On an idle log that takes a few hundred milliseconds, and
-// calls would stall for that long.
-//
-// Nothing is pushed until the cluster is formed, because until then members accept placements only
-// from Raft.
-func (c *Core) learn(in *PlacementChanged) {
-	old := c.Placement()
-	c.adopt(in.Placement)
-	formed := old != nil && len(old.Base) > 0
-	isSender := in.Lead && c.env.shard == 0 // the recipient passes a placement to all its shards
-	adopted := c.Placement() == in.Placement
-	if !isSender || !formed || !adopted || !isUrgent(old, in.Placement) {
-		return
-	}
-	for _, m := range c.cluster.placement.Members {
-		if m.Incarnation != 0 && !m.Down {
-			c.cluster.pushPlacement(m.ID)
-		}
-	}
-}
-
-// isUrgent reports whether the new placement p should be pushed to all members at once, because
-// calls may stall while some still use the old one. That is the case when a change enters a new
-// stage, when members start, stop or go down, when a key with one replica is about to be used for
-// the first time, and when the settings for durable messages change.
-func isUrgent(old, p *protocol.Placement) bool {
-	switch {
-	case old.NoSingles && !p.NoSingles, !old.Delivery.Equal(&p.Delivery):
-		return true
-	case needsNoAction(old, p):
-		return false
-	}
-	return old.Stage != protocol.Stable || p.Stage != protocol.Stable || !slices.Equal(old.Members, p.Members) || !sameTypes(old, p)
 }
 
 // learnReach applies new information about which members can reach each other. Keys may get other

@@ -66,10 +66,6 @@ func TestExpiresParked(t *testing.T) {
 	}
 	r := map[string]int{"": 1}
 	next := s.placement(2, 6, 0, protocol.Stable, "a", "a", "", r)
-	s.drop = func(m protocol.Message) bool {
-		_, asks := m.Body.(*protocol.WantNewPlacement)
-		return asks && m.To == "b"
-	}
 	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "a", "a", "", r)})
 	s.step("b", 0, &PlacementChanged{Placement: next})
 	s.step("b", 0, &Call{ID: 1, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "add"}, Deadline: 2000 * ms})

@@ -36,7 +36,6 @@ func TestOwnerThatDoesNotKnowThePause(t *testing.T) {
 			s.step(id, s.now, &PlacementChanged{Placement: paused})
 		}
 	}
-	s.drop = func(m protocol.Message) bool { return m.Body.Kind() == protocol.KindNewPlacement }
 	write(2)
 	if len(codes) != 2 || codes[1] != protocol.CodeOK || codes[2] != protocol.CodeUnknownOutcome {
 		t.Errorf("the writes before and after the pause have ended with %v", codes)

@@ -124,7 +124,7 @@ func TestOutdatedOrInvalidPlacementIsIgnored(t *testing.T) {
 
 func TestMemberWithoutPlacementAgreesToNothing(t *testing.T) {
 	s := newSolo(t, "a")
-	for _, b := range []protocol.Body{&protocol.WantNewPlacement{}, &protocol.Answer{ID: 1}, &protocol.Promise{Op: 1},
+	for _, b := range []protocol.Body{&protocol.Answer{ID: 1}, &protocol.Promise{Op: 1},
 		&protocol.Prepare{Key: s.key, Epoch: epochOfB(5)}} {
 		s.hearAt(5, "b", b)
 		if s.hasAgreed() {

@@ -247,10 +247,7 @@ func (c *comparison) finishBatch() {
 func (c *comparison) compare(m *protocol.Message, b *protocol.Compare) {
 	w := width{b.Replicas, b.NextReplicas}
 	ans := &protocol.Compared{Seq: b.Seq, Code: c.admit(m, w, b.Digests)}
-	switch ans.Code {
-	case protocol.CodeStale:
-		c.cluster.pushPlacement(m.From)
-	case protocol.CodeOK:
+	if ans.Code == protocol.CodeOK {
 		// Twice the sender's budget, because this member may have more copies.
 		reader := sumReader{cluster: c.cluster, copies: c.copies, budget: 2 * c.env.cfg.Sizes.PullScan}
 		for _, d := range b.Digests {

@@ -121,7 +121,6 @@ func (src *source) validatePull(m *protocol.Message, b protocol.PullID) protocol
 		stale = v.Stage != protocol.Switch || b.Session != v.StepBegan
 	}
 	if stale {
-		src.cluster.pushPlacement(m.From)
 		return protocol.CodeStale
 	}
 	return protocol.CodeOK

@@ -68,8 +68,7 @@ func changeFields(r *rand.Rand, m protocol.Message) (_ protocol.Message, ok bool
 		}
 		return err == nil
 	}
-	// A member verifies a placement before its Cores get it. The first round trip makes a deep copy.
-	if m.Body.Kind() == protocol.KindNewPlacement || !recode() {
+	if !recode() { // the first round trip makes a deep copy
 		return m, false
 	}
 	switch b := m.Body.(type) { // the answers of replicas share their numbers

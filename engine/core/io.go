@@ -5,14 +5,9 @@ import "chainmail/engine/protocol"
 // Input is an event that is passed to Core.Step.
 type Input interface{ IsInput() }
 
-// PlacementChanged delivers a placement from the local Raft log. It is ignored unless its revision
-// is higher than the current one.
-type PlacementChanged struct {
-	Placement *protocol.Placement
-	// Lead reports that this member is the Raft leader. It then pushes urgent placements to the
-	// other members, which would learn of them later through Raft.
-	Lead bool
-}
+// PlacementChanged delivers a committed placement. It is ignored unless its revision is higher than the
+// current one.
+type PlacementChanged struct{ Placement *protocol.Placement }
 
 // Recv is the input that delivers a message from another member to a Core. It also delivers a
 // message of this member to itself that had to wait for a write to the store.
@@ -77,10 +72,6 @@ type AnswersLost struct{ Member string }
 // ReachChanged delivers this member's current view of which members can reach each other.
 type ReachChanged struct{ Reach Reach }
 
-// Behind tells a Core that this member lags: another member has had a newer placement than the
-// local Raft log for some time. The Core asks that member for it.
-type Behind struct{ Member string }
-
 // Drain tells a Core to start no more activations for background work, except to deliver durable
 // messages. Messages of callers still start them while this member owns their keys. Only the
 // simulator sends it.
@@ -110,7 +101,6 @@ func (*Again) IsInput()            {}
 func (*PeerLost) IsInput()         {}
 func (*AnswersLost) IsInput()      {}
 func (*ReachChanged) IsInput()     {}
-func (*Behind) IsInput()           {}
 func (*Drain) IsInput()            {}
 func (*SaveMemory) IsInput()       {}
 func (*Throttle) IsInput()         {}
@@ -127,7 +117,6 @@ type Effect interface{ IsEffect() }
 //     acknowledged. Each acknowledgement waits for the disk, including the owner's own. If this
 //     member crashes, its activations end with it.
 //   - Release and Released. They concern activations, which are in memory only.
-//   - NewPlacement and WantNewPlacement. Raft has already stored each placement.
 //   - The answer to a Probe of a key without unwritten changes.
 //   - Load. It is emitted only for a key without unwritten changes.
 func Early(e Effect) bool {
@@ -143,7 +132,7 @@ func Early(e Effect) bool {
 func early(b protocol.Body) bool {
 	switch b.(type) {
 	case *protocol.Ask, *protocol.Answer, *protocol.Release, *protocol.Released, *protocol.Prepare, *protocol.Accept,
-		*protocol.Confirm, *protocol.Probe, *protocol.Cancel, *protocol.NewPlacement, *protocol.WantNewPlacement:
+		*protocol.Confirm, *protocol.Probe, *protocol.Cancel:
 		return true
 	}
 	return false
@@ -181,8 +170,7 @@ type Report struct {
 	Shard      int    // the shard that has made it; see Aggregator
 }
 
-// WantPlacement asks the caller for the newest placement in the local Raft log, because a message
-// showed that a newer one exists.
+// WantPlacement asks the caller to fetch the placement, because a message showed that a newer one exists.
 type WantPlacement struct{}
 
 // Note is a diagnostic event for log output and traces. It needs no other action.

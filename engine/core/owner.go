@@ -138,7 +138,6 @@ func (o *owner) release(m *protocol.Message, b *protocol.Release) {
 	if !moved && b.Revision < revision {
 		// The sender's placement is outdated, so the activation stays. If the sender activates the
 		// key anyway, epochs decide which activation commits.
-		o.cluster.pushPlacement(m.From)
 		o.cluster.send(m.From, &protocol.Released{Op: b.Op, Key: b.Key})
 		return
 	}
@@ -150,7 +149,7 @@ func (o *owner) release(m *protocol.Message, b *protocol.Release) {
 	switch {
 	case b.Revision > revision:
 		// The activation ends when this member has the placement that moves the key.
-		o.cluster.send(m.From, &protocol.WantNewPlacement{Revision: revision})
+		o.cluster.wantNewer(m.Version)
 	case moved:
 		o.windDown(s.act, "moved")
 	default:
@@ -190,7 +189,7 @@ func (o *owner) promised(m *protocol.Message, b *protocol.Promise) {
 		o.env.observe(b.Promised)
 		if b.Promised.Version > o.cluster.placement.Version {
 			// Epochs are ordered by version first, so no number is high enough at this version.
-			o.cluster.wantNewer(m.From, b.Promised.Version)
+			o.cluster.wantNewer(b.Promised.Version)
 		}
 		o.proposer.backOff(a, refusedPause<<min(a.tries, 5))
 		a.tries++

@@ -39,7 +39,7 @@ func newCluster(e *env) *cluster {
 func (c *cluster) enter(v *protocol.Placement) bool {
 	old := c.placement
 	if old != nil && v.Revision <= old.Revision {
-		return false // placements come from Raft and from other members, so also late or twice
+		return false // placements come from Raft and are fetched, so also late or twice
 	}
 	if old != nil && v.Version < old.Version {
 		// Raft never produces this. It would lower the fences, which keep out outdated requests.
@@ -164,11 +164,9 @@ const maxHist = 24
 
 // peer is what this shard remembers about another member.
 type peer struct {
-	pushedRevision uint64 // of the last placement that was sent to it
-	pushedAt       protocol.Time
-	lossChecks     lossChecks
-	tookCopyAt     protocol.Time // when it last acknowledged an offered copy, or asked for its pages
-	handedOverAt   uint64        // the last version at which it has answered CodeHandedOver
+	lossChecks   lossChecks
+	tookCopyAt   protocol.Time // when it last acknowledged an offered copy, or asked for its pages
+	handedOverAt uint64        // the last version at which it has answered CodeHandedOver
 }
 
 func (c *cluster) peer(id string) *peer {
@@ -216,16 +214,14 @@ func (c *cluster) revision() uint64 {
 	return c.placement.Revision
 }
 
-// askPlacementEvery is the minimum interval between two requests for the same placement, and
-// between two pushes of it to the same peer. Without it, every message that reveals an outdated
-// placement would trigger another request or push.
+// askPlacementEvery is the minimum interval between two requests for the same placement. Without it,
+// every message that reveals an outdated placement would trigger another one.
 const askPlacementEvery = 10 * ms
 
-// wantNewer requests a newer placement version from local Raft and from peer, which is known to
-// have it. Requests are rate limited, but a version higher than the last requested one is
-// requested immediately. The message that revealed it may be the only one to arrive before its
-// sender gives up, so there may be no later trigger.
-func (c *cluster) wantNewer(peer string, version uint64) {
+// wantNewer requests a newer placement, because a member has the given version. Requests are rate
+// limited, but a version higher than the last requested one is requested immediately. The message that
+// revealed it may be the only one to arrive before its sender gives up, so there may be no later trigger.
+func (c *cluster) wantNewer(version uint64) {
 	askedRecently := c.wantAt != 0 && c.env.now-c.wantAt < askPlacementEvery
 	if askedRecently && version <= c.wantV {
 		return
@@ -233,19 +229,6 @@ func (c *cluster) wantNewer(peer string, version uint64) {
 	c.wantAt = c.env.now
 	c.wantV = version
 	c.env.emit(&WantPlacement{})
-	c.send(peer, &protocol.WantNewPlacement{Revision: c.revision()})
-}
-
-// pushPlacement sends the current placement to a member that is behind.
-func (c *cluster) pushPlacement(to string) {
-	p := c.peer(to)
-	pushedRecently := p.pushedRevision == c.placement.Revision && c.env.now-p.pushedAt < askPlacementEvery
-	if to == c.env.cfg.Self || pushedRecently {
-		return
-	}
-	p.pushedRevision = c.placement.Revision
-	p.pushedAt = c.env.now
-	c.send(to, &protocol.NewPlacement{Placement: c.placement.Placement})
 }
 
 // send sends a message to a member. A message to this member itself is handled within the current

@@ -6,19 +6,8 @@ import "chainmail/engine/protocol"
 // sender with a newer placement version waits until this member has that placement. Replication
 // messages are dropped if the placement does not list this process or the sender's incarnation.
 func (c *Core) receive(m *protocol.Message) {
-	// Placements are exchanged at any version, because that is how a member catches up.
-	switch b := m.Body.(type) {
-	case *protocol.NewPlacement:
-		c.adopt(b.Placement)
-		return
-	case *protocol.WantNewPlacement:
-		if c.cluster.placement != nil && c.cluster.placement.Revision > b.Revision {
-			c.cluster.pushPlacement(m.From)
-		}
-		return
-	}
 	if c.cluster.placement == nil || m.Version > c.cluster.placement.Version {
-		c.cluster.wantNewer(m.From, m.Version)
+		c.cluster.wantNewer(m.Version)
 		if !isAnswer(m.Body) {
 			// Under its old placement, this member would use the wrong replica sets and fences. An
 			// answer need not wait: it belongs to a request that this member has made.
@@ -137,8 +126,7 @@ func isAnswer(b protocol.Body) bool {
 // which had to wait for a placement, have not been handled yet. That keeps each member's requests
 // in arrival order.
 func (c *Core) receiveInOrder(m *protocol.Message) {
-	_, isPlacement := m.Body.(*protocol.NewPlacement)
-	if c.parked.ready.len() == 0 || isPlacement || isAnswer(m.Body) {
+	if c.parked.ready.len() == 0 || isAnswer(m.Body) {
 		c.receive(m)
 		return
 	}

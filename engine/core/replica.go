@@ -23,7 +23,6 @@ func (r *replica) admit(m *protocol.Message, s *slot) protocol.Code {
 	if m.Version < p.fence {
 		// The sender counts quorums of outdated replica sets. A receiver may have pulled this copy
 		// already, and would miss a write that was committed at the old version.
-		r.cluster.pushPlacement(m.From)
 		return protocol.CodeStale
 	}
 	if !p.counts {

@@ -109,10 +109,6 @@ func (r *router) ask(m *protocol.Message, b *protocol.Ask) {
 		return
 	}
 	if pl.owner != r.env.cfg.Self {
-		if m.Version < r.cluster.placement.Version {
-			// With its old placement, the sender would route the call here again.
-			r.cluster.pushPlacement(m.From)
-		}
 		// Relay the call if the sender asks for that, because it may not reach the owner itself.
 		ownerIsThirdMember := pl.owner != "" && pl.owner != m.From
 		if b.Pass && ownerIsThirdMember && r.cluster.links.connected(r.env.cfg.Self, pl.owner) {

@@ -277,9 +277,7 @@ func TestRefillIgnoresSourceWithNewerRing(t *testing.T) {
 	s.step("a", 0, &PlacementChanged{Placement: before})
 	s.step("b", 0, &PlacementChanged{Placement: after})
 	s.step("c", 0, &PlacementChanged{Placement: before})
-	s.drop = func(m protocol.Message) bool {
-		return m.Body.Kind() == protocol.KindOffer || m.Body.Kind() == protocol.KindNewPlacement
-	}
+	s.drop = func(m protocol.Message) bool { return m.Body.Kind() == protocol.KindOffer }
 	s.run(5000*ms, nil)
 	if x := s.cores["c"].Explain(key); x.Filled {
 		t.Fatalf("under the old ring, c counts for the key with %s, want it to wait", x.Copy.Stamp)
@@ -387,10 +385,6 @@ func TestFullOfParkedRefuses(t *testing.T) {
 	}
 	r := map[string]int{"": 1}
 	next := s.placement(2, 6, 0, protocol.Stable, "a", "a", "", r)
-	s.drop = func(m protocol.Message) bool {
-		_, asks := m.Body.(*protocol.WantNewPlacement)
-		return asks && m.To == "b"
-	}
 	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "a", "a", "", r)})
 	s.step("b", 0, &PlacementChanged{Placement: next})
 	for i := range maxParked + 10 {

@@ -26,9 +26,7 @@ func (h *cachedToken) of(k *protocol.Key) ring.Token {
 func Takers(in Input, shards int) uint64 {
 	switch in := in.(type) {
 	case *Recv:
-		if _, ok := in.Msg.Body.(*protocol.NewPlacement); !ok {
-			return 1 << in.Msg.Shard
-		}
+		return 1 << in.Msg.Shard
 	case *Group:
 		var s uint64
 		for i := range in.Msgs {
@@ -43,8 +41,6 @@ func Takers(in Input, shards int) uint64 {
 		return 1 << protocol.ShardOf(in.Copy.Key, shards)
 	case *protocol.Executed:
 		return 1 << (in.Activation & uint64(shards-1))
-	case *Behind:
-		return 1 // shard 0 asks; the NewPlacement in response goes to all shards
 	}
 	return 1<<shards - 1
 }

@@ -98,7 +98,6 @@ func TestTombstoneIsNotCollectedBesideAChange(t *testing.T) {
 	commit("b", written, stored(key, protocol.CopyMeta{Stamp: written}).Pages)
 	commit("c", deleted, nil)
 	s.place(s.placement(2, 6, 6, protocol.Copy, "abc", "abcd", "", r), "b", "d")
-	s.drop = func(m protocol.Message) bool { return m.Body.Kind() == protocol.KindNewPlacement }
 	s.pass(gcNonOwnerFactor * 2 * protocol.Time(purgeAfter))
 	atB, _ := s.cores["b"].State(key)
 	if atD, _ := s.cores["d"].State(key); atB != deleted || atD != written {

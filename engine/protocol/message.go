@@ -47,8 +47,6 @@ const (
 	KindRelease
 	KindReleased
 	KindPurge
-	KindWantNewPlacement
-	KindNewPlacement
 	KindEmpty
 	KindEmptied
 	KindCompare
@@ -362,43 +360,35 @@ type Emptied struct {
 // confirmed that they hold the same ones.
 type Purge struct{ Copies []SentCopy }
 
-// WantNewPlacement asks the recipient for its placement, if that is newer than Revision.
-type WantNewPlacement struct{ Revision uint64 }
-
-// NewPlacement carries the sender's placement.
-type NewPlacement struct{ Placement *Placement }
-
-func (*Ask) Kind() Kind              { return KindAsk }
-func (*Answer) Kind() Kind           { return KindAnswer }
-func (*Prepare) Kind() Kind          { return KindPrepare }
-func (*Promise) Kind() Kind          { return KindPromise }
-func (*Accept) Kind() Kind           { return KindAccept }
-func (*Accepted) Kind() Kind         { return KindAccepted }
-func (*Cancel) Kind() Kind           { return KindCancel }
-func (*Probe) Kind() Kind            { return KindProbe }
-func (*Confirm) Kind() Kind          { return KindConfirm }
-func (*Confirmed) Kind() Kind        { return KindConfirmed }
-func (*CopyRanges) Kind() Kind       { return KindCopyRanges }
-func (*RangesCopied) Kind() Kind     { return KindRangesCopied }
-func (*DiffRanges) Kind() Kind       { return KindDiffRanges }
-func (*RangesDiffed) Kind() Kind     { return KindRangesDiffed }
-func (*PullKey) Kind() Kind          { return KindPullKey }
-func (*KeyPulled) Kind() Kind        { return KindKeyPulled }
-func (*LossCheck) Kind() Kind        { return KindLossCheck }
-func (*LossChecked) Kind() Kind      { return KindLossChecked }
-func (*Fetch) Kind() Kind            { return KindFetch }
-func (*Fetched) Kind() Kind          { return KindFetched }
-func (*Compare) Kind() Kind          { return KindCompare }
-func (*Compared) Kind() Kind         { return KindCompared }
-func (*Offer) Kind() Kind            { return KindOffer }
-func (*Offered) Kind() Kind          { return KindOffered }
-func (*Release) Kind() Kind          { return KindRelease }
-func (*Released) Kind() Kind         { return KindReleased }
-func (*Purge) Kind() Kind            { return KindPurge }
-func (*Empty) Kind() Kind            { return KindEmpty }
-func (*Emptied) Kind() Kind          { return KindEmptied }
-func (*WantNewPlacement) Kind() Kind { return KindWantNewPlacement }
-func (*NewPlacement) Kind() Kind     { return KindNewPlacement }
+func (*Ask) Kind() Kind          { return KindAsk }
+func (*Answer) Kind() Kind       { return KindAnswer }
+func (*Prepare) Kind() Kind      { return KindPrepare }
+func (*Promise) Kind() Kind      { return KindPromise }
+func (*Accept) Kind() Kind       { return KindAccept }
+func (*Accepted) Kind() Kind     { return KindAccepted }
+func (*Cancel) Kind() Kind       { return KindCancel }
+func (*Probe) Kind() Kind        { return KindProbe }
+func (*Confirm) Kind() Kind      { return KindConfirm }
+func (*Confirmed) Kind() Kind    { return KindConfirmed }
+func (*CopyRanges) Kind() Kind   { return KindCopyRanges }
+func (*RangesCopied) Kind() Kind { return KindRangesCopied }
+func (*DiffRanges) Kind() Kind   { return KindDiffRanges }
+func (*RangesDiffed) Kind() Kind { return KindRangesDiffed }
+func (*PullKey) Kind() Kind      { return KindPullKey }
+func (*KeyPulled) Kind() Kind    { return KindKeyPulled }
+func (*LossCheck) Kind() Kind    { return KindLossCheck }
+func (*LossChecked) Kind() Kind  { return KindLossChecked }
+func (*Fetch) Kind() Kind        { return KindFetch }
+func (*Fetched) Kind() Kind      { return KindFetched }
+func (*Compare) Kind() Kind      { return KindCompare }
+func (*Compared) Kind() Kind     { return KindCompared }
+func (*Offer) Kind() Kind        { return KindOffer }
+func (*Offered) Kind() Kind      { return KindOffered }
+func (*Release) Kind() Kind      { return KindRelease }
+func (*Released) Kind() Kind     { return KindReleased }
+func (*Purge) Kind() Kind        { return KindPurge }
+func (*Empty) Kind() Kind        { return KindEmpty }
+func (*Emptied) Kind() Kind      { return KindEmptied }
 
 // TokenRange is the tokens from First to Last, inclusive. It never wraps around.
 type TokenRange struct{ First, Last ring.Token }

@@ -2,15 +2,10 @@ package wire
 
 import (
 	"fmt"
-	"maps"
-	"math"
-	"slices"
 	"time"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/upgrade"
-	"chainmail/internal/view"
-	"chainmail/ring"
 )
 
 // Lane is a traffic class. Messages in different lanes never block each other.
@@ -158,37 +153,35 @@ func (c *coder) head(m *protocol.Message) {
 
 // bodies maps each kind of message to a function that allocates an empty body to decode into.
 var bodies = [...]func() protocol.Body{
-	protocol.KindAsk:              func() protocol.Body { return new(protocol.Ask) },
-	protocol.KindAnswer:           func() protocol.Body { return new(protocol.Answer) },
-	protocol.KindPrepare:          func() protocol.Body { return new(protocol.Prepare) },
-	protocol.KindPromise:          func() protocol.Body { return new(protocol.Promise) },
-	protocol.KindAccept:           func() protocol.Body { return new(protocol.Accept) },
-	protocol.KindAccepted:         func() protocol.Body { return new(protocol.Accepted) },
-	protocol.KindConfirm:          func() protocol.Body { return new(protocol.Confirm) },
-	protocol.KindProbe:            func() protocol.Body { return new(protocol.Probe) },
-	protocol.KindCancel:           func() protocol.Body { return new(protocol.Cancel) },
-	protocol.KindConfirmed:        func() protocol.Body { return new(protocol.Confirmed) },
-	protocol.KindCopyRanges:       func() protocol.Body { return new(protocol.CopyRanges) },
-	protocol.KindRangesCopied:     func() protocol.Body { return new(protocol.RangesCopied) },
-	protocol.KindDiffRanges:       func() protocol.Body { return new(protocol.DiffRanges) },
-	protocol.KindRangesDiffed:     func() protocol.Body { return new(protocol.RangesDiffed) },
-	protocol.KindPullKey:          func() protocol.Body { return new(protocol.PullKey) },
-	protocol.KindKeyPulled:        func() protocol.Body { return new(protocol.KeyPulled) },
-	protocol.KindLossCheck:        func() protocol.Body { return new(protocol.LossCheck) },
-	protocol.KindLossChecked:      func() protocol.Body { return new(protocol.LossChecked) },
-	protocol.KindFetch:            func() protocol.Body { return new(protocol.Fetch) },
-	protocol.KindFetched:          func() protocol.Body { return new(protocol.Fetched) },
-	protocol.KindCompare:          func() protocol.Body { return new(protocol.Compare) },
-	protocol.KindCompared:         func() protocol.Body { return new(protocol.Compared) },
-	protocol.KindOffer:            func() protocol.Body { return new(protocol.Offer) },
-	protocol.KindOffered:          func() protocol.Body { return new(protocol.Offered) },
-	protocol.KindRelease:          func() protocol.Body { return new(protocol.Release) },
-	protocol.KindReleased:         func() protocol.Body { return new(protocol.Released) },
-	protocol.KindPurge:            func() protocol.Body { return new(protocol.Purge) },
-	protocol.KindEmpty:            func() protocol.Body { return new(protocol.Empty) },
-	protocol.KindEmptied:          func() protocol.Body { return new(protocol.Emptied) },
-	protocol.KindWantNewPlacement: func() protocol.Body { return new(protocol.WantNewPlacement) },
-	protocol.KindNewPlacement:     func() protocol.Body { return &protocol.NewPlacement{Placement: new(protocol.Placement)} },
+	protocol.KindAsk:          func() protocol.Body { return new(protocol.Ask) },
+	protocol.KindAnswer:       func() protocol.Body { return new(protocol.Answer) },
+	protocol.KindPrepare:      func() protocol.Body { return new(protocol.Prepare) },
+	protocol.KindPromise:      func() protocol.Body { return new(protocol.Promise) },
+	protocol.KindAccept:       func() protocol.Body { return new(protocol.Accept) },
+	protocol.KindAccepted:     func() protocol.Body { return new(protocol.Accepted) },
+	protocol.KindConfirm:      func() protocol.Body { return new(protocol.Confirm) },
+	protocol.KindProbe:        func() protocol.Body { return new(protocol.Probe) },
+	protocol.KindCancel:       func() protocol.Body { return new(protocol.Cancel) },
+	protocol.KindConfirmed:    func() protocol.Body { return new(protocol.Confirmed) },
+	protocol.KindCopyRanges:   func() protocol.Body { return new(protocol.CopyRanges) },
+	protocol.KindRangesCopied: func() protocol.Body { return new(protocol.RangesCopied) },
+	protocol.KindDiffRanges:   func() protocol.Body { return new(protocol.DiffRanges) },
+	protocol.KindRangesDiffed: func() protocol.Body { return new(protocol.RangesDiffed) },
+	protocol.KindPullKey:      func() protocol.Body { return new(protocol.PullKey) },
+	protocol.KindKeyPulled:    func() protocol.Body { return new(protocol.KeyPulled) },
+	protocol.KindLossCheck:    func() protocol.Body { return new(protocol.LossCheck) },
+	protocol.KindLossChecked:  func() protocol.Body { return new(protocol.LossChecked) },
+	protocol.KindFetch:        func() protocol.Body { return new(protocol.Fetch) },
+	protocol.KindFetched:      func() protocol.Body { return new(protocol.Fetched) },
+	protocol.KindCompare:      func() protocol.Body { return new(protocol.Compare) },
+	protocol.KindCompared:     func() protocol.Body { return new(protocol.Compared) },
+	protocol.KindOffer:        func() protocol.Body { return new(protocol.Offer) },
+	protocol.KindOffered:      func() protocol.Body { return new(protocol.Offered) },
+	protocol.KindRelease:      func() protocol.Body { return new(protocol.Release) },
+	protocol.KindReleased:     func() protocol.Body { return new(protocol.Released) },
+	protocol.KindPurge:        func() protocol.Body { return new(protocol.Purge) },
+	protocol.KindEmpty:        func() protocol.Body { return new(protocol.Empty) },
+	protocol.KindEmptied:      func() protocol.Body { return new(protocol.Emptied) },
 }
 
 func (c *coder) body(b protocol.Body) {
@@ -251,10 +244,6 @@ func (c *coder) body(b protocol.Body) {
 	case *protocol.Emptied:
 		c.u64(&b.Seq)
 		c.entries(&b.Kept)
-	case *protocol.WantNewPlacement:
-		c.u64(&b.Revision)
-	case *protocol.NewPlacement:
-		c.placement(b.Placement)
 	default:
 		c.bulk(b)
 	}
@@ -416,115 +405,8 @@ func (c *coder) pullID(id *protocol.PullID) {
 	c.u64(&id.Seq)
 }
 
-// maxSet is the maximum length of a list in a placement, such as its members. maxCount is the
-// maximum value of its small integers, such as weights and replica counts.
+// maxSet is the maximum number of ranges in a message, and maxCount the maximum replica count.
 const (
 	maxSet   = 4096
 	maxCount = 1 << 20
 )
-
-func (c *coder) placement(v *protocol.Placement) {
-	c.u64(&v.Revision)
-	c.u64(&v.Version)
-	c.num(&v.Cluster, math.MaxUint8)
-	c.u64(&v.StageBegan)
-	c.u64(&v.StepBegan)
-	c.u64(&v.ChangeBegan)
-	c.u8((*uint8)(&v.Stage))
-	if v.Stage > protocol.Switch {
-		c.fail(ErrCorrupt)
-	}
-	c.set(&v.Base)
-	c.set(&v.Next)
-	c.set(&v.Target)
-	list(c, &v.Members, 30, maxSet, func(m *protocol.MemberInfo) {
-		c.word(&m.ID)
-		c.u64(&m.Incarnation)
-		c.u64(&m.Start)
-		c.str(&m.Address, maxName)
-		c.flag(&m.Yields)
-		c.flag(&m.Leaving)
-		c.flag(&m.Down)
-		c.flag(&m.Refilling)
-		c.flag(&m.GivenUp)
-		c.u64(&m.Marked)
-		c.u64(&m.Types)
-	})
-	c.types(&v.Types)
-	c.kept(&v.Kept)
-	c.kept(&v.NextKept)
-	c.flag(&v.NoSingles)
-	c.u8(&v.Ring.Hash)
-	c.num(&v.Ring.VNodes, maxCount)
-	c.replicas(&v.Replicas)
-	c.replicas(&v.NextReplicas)
-	for i := range v.SumKey {
-		c.u8(&v.SumKey[i])
-	}
-	c.u64(&v.Lost)
-	rate := uint64(v.Rate)
-	c.u64(&rate)
-	if c.dec {
-		v.Rate = int64(rate)
-	}
-	c.num(&v.CPUPercent, 100)
-	if c.cluster >= 2 {
-		c.flag(&v.Delivery.Paused)
-		c.u64(&v.Delivery.Resumed)
-		list(c, &v.Delivery.Snapshots, 8, maxSet, c.u64)
-	}
-}
-
-func (c *coder) set(ms *[]ring.Member) {
-	list(c, ms, 3, maxSet, func(m *ring.Member) {
-		c.word(&m.ID)
-		c.word(&m.Zone)
-		c.num(&m.Weight, maxCount)
-	})
-}
-
-func (c *coder) types(sets *[]protocol.TypeSet) {
-	list(c, sets, 9, maxSet, func(s *protocol.TypeSet) {
-		c.u64(&s.ID)
-		list(c, &s.Types, 3, maxSet, func(t *view.Type) {
-			c.word(&t.Name)
-			c.flag(&t.MayOwn)
-			c.num(&t.SchemaLag, math.MaxInt32)
-		})
-	})
-}
-
-func (c *coder) kept(ks *[]protocol.Kept) {
-	list(c, ks, 2, maxSet, func(k *protocol.Kept) {
-		c.word(&k.Member)
-		c.set(&k.Ring)
-	})
-}
-
-// replicas encodes or decodes a map of replica counts, sorted by key. An empty map decodes as nil.
-func (c *coder) replicas(m *map[string]int) {
-	n := c.size(len(*m), 2)
-	if !c.dec {
-		for _, k := range slices.Sorted(maps.Keys(*m)) {
-			v := (*m)[k] + 1 // add 1 so that core.Pinned (-1) is not negative
-			c.str(&k, maxName)
-			c.num(&v, maxCount)
-		}
-		return
-	}
-	if n > 0 {
-		*m = make(map[string]int, n)
-	}
-	last := ""
-	for i := 0; i < n && c.err == nil; i++ {
-		var k string
-		var v int
-		c.str(&k, maxName)
-		c.num(&v, maxCount)
-		if i > 0 && k <= last {
-			c.fail(ErrCorrupt)
-		}
-		last = k
-		(*m)[k] = v - 1
-	}
-}

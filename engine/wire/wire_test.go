@@ -17,12 +17,9 @@ import (
 	"strings"
 	"testing"
 
-	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/internal/test/testenv"
 	"chainmail/internal/upgrade"
-	"chainmail/internal/view"
-	"chainmail/ring"
 )
 
 var update = flag.Bool("update", false, "write golden files that are missing")
@@ -54,21 +51,6 @@ func samples() []protocol.Message {
 	} {
 		entries = append(entries, protocol.SentCopy{Key: k, Meta: protocol.CopyMeta{Promised: e, Stamp: st}, Has: true, Pages: ps})
 	}
-	placement := &protocol.Placement{Revision: 9, Version: 7, StageBegan: 7, StepBegan: 6, Stage: protocol.Switch,
-		Base:   []ring.Member{{ID: "m1", Zone: "z", Weight: 2}},
-		Next:   []ring.Member{{ID: "m1", Zone: "z", Weight: 2}, {ID: "m2", Weight: 1}},
-		Target: []ring.Member{{ID: "m2", Weight: 1}},
-		Members: []protocol.MemberInfo{
-			{ID: "m1", Incarnation: 77, Address: "h:1", Down: true, Marked: 31, Types: 5},
-			{ID: "m2", Incarnation: 78, Address: "h:2", Refilling: true, Leaving: true},
-		},
-		Types: []protocol.TypeSet{{ID: 5, Types: []view.Type{{Name: "cart", MayOwn: true, SchemaLag: 1}, {Name: "tally"}}}},
-		Ring:  ring.Params{Hash: 1, VNodes: 256}, Replicas: map[string]int{"": 3, "kv": 2, "pin": core.Pinned},
-		NextReplicas: map[string]int{"": 3, "kv": 3, "pin": core.Pinned}, NoSingles: true,
-		SumKey:   [16]byte{1, 15: 0xff},
-		Kept:     []protocol.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
-		NextKept: []protocol.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
-		Lost:     3, Rate: 1 << 20, CPUPercent: 4}
 	pull := protocol.PullID{Session: 6, Mode: protocol.PullSwitch, Seq: 2}
 	bodies := []protocol.Body{
 		&protocol.Ask{ID: 3, Again: 2, Request: protocol.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r", IsRepeat: true,
@@ -108,8 +90,6 @@ func samples() []protocol.Message {
 		&protocol.Compare{Seq: 4, Replicas: 2, NextReplicas: 3,
 			Digests: []protocol.Digest{{TokenRange: protocol.TokenRange{First: 5, Last: 6}, Sum: protocol.Sum{7, 8}}}},
 		&protocol.Compared{Seq: 4, Differs: []bool{true, false}},
-		&protocol.WantNewPlacement{Revision: 8},
-		&protocol.NewPlacement{Placement: placement},
 	}
 	var out []protocol.Message
 	for _, b := range bodies {
@@ -170,9 +150,6 @@ func TestGolden(t *testing.T) {
 		var lines []string
 		for _, m := range samples() {
 			m.Cluster = uint8(v)
-			if p, ok := m.Body.(*protocol.NewPlacement); ok {
-				p.Placement.Cluster = v
-			}
 			name := fmt.Sprintf("%T", m.Body)
 			have[name] = hex.EncodeToString(encode(&m, 0))
 			lines = append(lines, name+" "+have[name])

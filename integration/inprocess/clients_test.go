@@ -84,7 +84,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		"a write":     frame(&protocol.Accept{Op: 1}),
 		"a pull":      frame(&protocol.PullKey{}),
 		"a purge":     frame(&protocol.Purge{}),
-		"a placement": frame(&protocol.NewPlacement{Placement: &protocol.Placement{Revision: 99, Version: 99}}),
+		"a release":   frame(&protocol.Release{Op: 1, Key: protocol.Key{Type: "kv", Name: "k"}}),
 		"a handler's": frame(add(func(a *protocol.Ask) { a.Path = []protocol.Key{{Type: "x", Name: "y"}} })),
 		"a mark":      frame(add(func(a *protocol.Ask) { a.Key.Type = "@core" })),
 		"a job":       frame(add(func(a *protocol.Ask) { a.Method = "@do" })),

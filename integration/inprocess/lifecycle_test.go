@@ -419,6 +419,9 @@ func TestReplacedRaftLogDoesNotVote(t *testing.T) {
 				s.move("c", "unmounted")
 				s.start("c")
 				ready(t, s.Node("c"))
+				until(t, "c has its vote again", func() bool {
+					return slices.ContainsFunc(s.log().Status().Servers, func(x coordinator.Server) bool { return x.ID == "c" && x.Voter })
+				})
 				s.Kill("b")
 				limits := membership.Limits{Rate: 1 << 30}
 				s.must(s.log().SetLimits(waitContext(t), limits))

@@ -206,7 +206,7 @@ func TestFullPlacementQueueIsOverloaded(t *testing.T) {
 	if _, err := member.Of(owner).Engine.Stats(ctx); err != nil { // the owner has received them
 		t.Fatal(err)
 	}
-	member.Of(caller).Engine.SetPlacement(v, false)
+	member.Of(caller).Engine.SetPlacement(v)
 	began := time.Now()
 	_, err := caller.Counter().Add(ctx, key, 1)
 	want := fmt.Sprintf("%s has %d messages waiting for placement", owner.ID(), parked)
@@ -214,7 +214,7 @@ func TestFullPlacementQueueIsOverloaded(t *testing.T) {
 		t.Errorf("after %s: %v", time.Since(began), err)
 	}
 	// The placement is not in the log, so the owner does not accept it from the caller's member.
-	member.Of(owner).Engine.SetPlacement(v, false)
+	member.Of(owner).Engine.SetPlacement(v)
 	sum := int64(0)
 	for errors.Is(err, rpc.ErrOverloaded) && ctx.Err() == nil {
 		time.Sleep(10 * time.Millisecond)

@@ -17,10 +17,10 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
+	"chainmail/internal/detector"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
 	"chainmail/internal/test/testenv"
-	"chainmail/ring"
 	"chainmail/rpc"
 	"chainmail/transport"
 )
@@ -86,33 +86,29 @@ func sendAs(t *testing.T, to *chainmail.Node, connected, member string, body pro
 	}
 }
 
-// TestForgedPlacement sends each member a placement that is not in the log, under the id of another
-// member. No member may use it.
+// TestForgedPlacement tells each member of a version and a revision that are not in the log, under the id of
+// another member. Each then asks the leader, and nothing changes.
 func TestForgedPlacement(t *testing.T) {
 	t.Parallel()
-	log, refused := warned(t, "no other member confirms")
-	nodes := loopbackCluster(t, 3, func(c *chainmail.Config) { c.Logger = log })
+	nodes := loopbackCluster(t, 3, nil)
 	for i, n := range nodes {
-		who := nodes[(i+1)%len(nodes)].ID()
-		v := coordinator.Of(n).Placement().View()
-		v.Revision, v.Version = v.Revision+1000, v.Version+1000
-		v.Base = []ring.Member{{ID: "stranger", Weight: 1}}
-		v.Next, v.Target = v.Base, v.Base
-		v.Members = append(v.Members, protocol.MemberInfo{ID: "stranger", Incarnation: 77, Address: "127.0.0.1:1"})
-		sendAs(t, n, who, who, &protocol.NewPlacement{Placement: v})
-		select {
-		case <-refused:
-		case <-time.After(waitTimeout):
-			t.Fatalf("%s has not refused the placement that came in the name of %s", n.ID(), who)
+		who, p := nodes[(i+1)%len(nodes)].ID(), coordinator.Of(n).Placement()
+		forged, _ := p.Member(who)
+		member.Of(n).Told(who, detector.Report{Start: forged.Start, Revision: p.Revision + 1000}.Append(nil))
+		key := protocol.Key{Type: "kv", Name: "k"}
+		m := protocol.Message{From: who, FromInc: forged.Incarnation, To: n.ID(), Version: p.Version + 1000,
+			Shard: uint8(protocol.ShardOf(key, protocol.Shards)), Body: &protocol.Release{Op: 1, Key: key, Revision: p.Revision + 1000}}
+		if refused := member.Of(n).Engine.Deliver([]protocol.Message{m}, false); len(refused) > 0 {
+			t.Fatalf("%s has not taken the message", n.ID())
 		}
 	}
 	for _, n := range nodes {
-		s, err := member.Of(n).Engine.Stats(waitContext(t))
-		if want := coordinator.Of(n).Placement().Version; err != nil || s.Version > want {
-			t.Errorf("%s goes by version %d, the log has %d; %v", n.ID(), s.Version, want, err)
-		}
 		if _, err := n.KV().Put(waitContext(t), "key of "+n.ID(), []byte("x")); err != nil {
 			t.Error(err)
+		}
+		s, err := member.Of(n).Engine.Stats(waitContext(t))
+		if want := must(coordinator.Of(n).LeaderPlacement(waitContext(t))); err != nil || s.Revision > want.Revision {
+			t.Errorf("%s goes by revision %d, the log has %d; %v", n.ID(), s.Revision, want.Revision, err)
 		}
 	}
 }

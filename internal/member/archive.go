@@ -30,7 +30,7 @@ func (a *archive) run() {
 		return
 	}
 	a.bytes.Store(bytes)
-	for a.isNeeded(a.latest()) {
+	for a.isNeeded(a.Placement()) {
 		if !syncx.Sleep(a.ctx, archiveCheckInterval) {
 			return
 		}

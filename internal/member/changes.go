@@ -81,7 +81,7 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 // need the last member of the ring to take their copies and their votes, so it must stop after them.
 func (s *selfChanges) awaitShutdowns(ctx context.Context) {
 	isShuttingDown := func(m membership.Member) bool { return m.Cause == membership.CauseShutdown && !m.Down }
-	for slices.ContainsFunc(s.latest().Members, isShuttingDown) && s.whyEnded() == nil {
+	for slices.ContainsFunc(s.Placement().Members, isShuttingDown) && s.whyEnded() == nil {
 		if !syncx.Sleep(ctx, pollInterval) {
 			return
 		}
@@ -101,7 +101,7 @@ func (s *selfChanges) request(ctx context.Context, q admin.ChangeRequest, isRequ
 		if err := s.whyEnded(); err != nil {
 			return err
 		}
-		p := s.latest()
+		p := s.Placement()
 		m, _ := p.Member(s.ID)
 		// Skip placements from before this start or the request. After Left, only the end can come.
 		if s.isSelf(m) && m.State != membership.Left && p.Version >= requestedAt {
@@ -157,7 +157,7 @@ func (s *selfChanges) remaining() string {
 	defer done()
 	stats, _ := s.Engine.Stats(ctx)
 	copies := stats.Orphans
-	if membership.In(s.latest().Base, s.ID) { // none is an orphan yet
+	if membership.In(s.Placement().Base, s.ID) { // none is an orphan yet
 		copies = s.Store.Totals().Copies
 	}
 	all := plural.Of(copies, "copy", "copies") + " and " + plural.Of(stats.Activations, "activation", "activations")

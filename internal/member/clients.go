@@ -163,7 +163,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	}
 	left, id := min(time.Duration(a.Deadline), protocol.MaxWait), a.ID
 	reply := func(r protocol.Result) {
-		r.Version = max(r.Version, c.latest().Version)
+		r.Version = max(r.Version, c.Placement().Version)
 		frame := []protocol.Message{{Body: &protocol.Answer{ID: id, Result: r}}}
 		answer(wire.Append(make([]byte, 0, answerOverhead+len(r.Body)), frame, 0), nil)
 	}
@@ -271,8 +271,8 @@ func (c *clients) placement(ctx context.Context, payload []byte) ([]byte, error)
 	w := c.Coordinator.Watch()
 	defer w.Close()
 	for {
-		// Until the local Raft log lists this start of the member, its placement may be stale.
-		if p := c.latest(); p.Revision > seen.Revision && c.registered() {
+		// A placement that does not list this process may be stale.
+		if p := c.Placement(); p.Revision > seen.Revision && c.serves() {
 			v, err := c.viewOf(p)
 			if err != nil || v.Sum != seen.Sum {
 				return v.Body, err

@@ -1,13 +1,10 @@
 package member
 
 import (
-	"crypto/sha256"
 	"slices"
 	"sync"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/protocol"
-	"chainmail/engine/wire"
 	"chainmail/internal/rings"
 	"chainmail/ring"
 )
@@ -59,19 +56,4 @@ func ringDigest(p *membership.Placement) (sum uint64) {
 		sum = sum*31 + one
 	}
 	return sum
-}
-
-// sentDigest returns the SHA-256 of a placement in the wire encoding that members send each other.
-func sentDigest(v *protocol.Placement) []byte {
-	sum := sha256.Sum256(wire.Append(nil, []protocol.Message{{Body: &protocol.NewPlacement{Placement: v}}}, 0))
-	return sum[:]
-}
-
-// PlacementDigest returns the SHA-256 of the wire encoding of p, with which members verify a
-// placement that they did not get from the Raft log. Before the cluster is formed, it returns nil.
-func (*env) PlacementDigest(p *membership.Placement) []byte {
-	if v := p.View(); v != nil {
-		return sentDigest(v)
-	}
-	return nil
 }

@@ -2,9 +2,11 @@ package member
 
 import (
 	"fmt"
+	"time"
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
+	"chainmail/internal/syncx"
 	"chainmail/transport"
 )
 
@@ -12,14 +14,12 @@ import (
 // engine, the transport and the failure detector.
 type follower struct {
 	*clusterView
-	lifecycle    *lifecycle
 	sender       *sender
 	reachability *reachability
 	bound        string // ID of the cluster that the store is bound to
 }
 
-// run applies each new placement, from the Raft log or directly from the leader, until the member
-// stops.
+// run applies each new placement until the member stops.
 func (f *follower) run() {
 	w := f.Coordinator.Watch()
 	defer w.Close()
@@ -27,22 +27,18 @@ func (f *follower) run() {
 		select {
 		case p := <-w.C():
 			f.Reporter.Changed()
-			if last := f.newest.Load(); last == nil || p.Revision >= last.Revision { // the leader may have sent a newer one
-				f.apply(p)
-			}
-		case p := <-f.lifecycle.fetched:
-			if last := f.newest.Load(); last == nil || p.Revision > last.Revision {
-				f.apply(p)
-			}
+			f.apply(p)
 		case <-f.ctx.Done():
 			return
 		}
 	}
 }
 
-// apply passes a new placement to the parts of the node.
+// apply passes a placement to the parts of the node.
 func (f *follower) apply(p *membership.Placement) {
-	f.newest.Store(p)
+	if p.Revision <= f.revision.Load() { // Raft has delivered what was fetched before
+		return
+	}
 	if !f.bind(p.ClusterID) {
 		return
 	}
@@ -60,9 +56,13 @@ func (f *follower) apply(p *membership.Placement) {
 	}
 	id := transport.Identity{Version: p.Version, RingDigest: f.RingDigest(p)}
 	f.identity.Store(&id)
-	f.Engine.SetPlacement(p.View(), f.Coordinator.IsLeader())
+	f.Engine.SetPlacement(p.View())
 	f.reachability.watch(p)
-	f.raiseRevision(p.Revision) // must be last: peers assume that a member reporting this revision monitors all its members
+	// Only now, because peers assume that a member that reports a revision monitors all its members.
+	f.revision.Store(p.Revision)
+	if f.Coordinator.IsLeader() {
+		f.Transport.Tell() // the others see the revision, and fetch the placement
+	}
 }
 
 // bind records in the coordinator and the store which cluster their data belongs to, and reports
@@ -85,8 +85,20 @@ func (f *follower) bind(cluster string) bool {
 	return true
 }
 
-// WantPlacement gives the engine the newest placement in the local Raft log. The engine calls it
-// when a message shows that its own placement is outdated.
-func (f *follower) WantPlacement() {
-	f.Engine.SetPlacement(f.Coordinator.Placement().View(), f.Coordinator.IsLeader())
+// minFetchInterval is the pause after a fetch that has brought nothing. Otherwise two members that disagree
+// about an owner for another reason would keep the leader busy.
+const minFetchInterval = 10 * time.Millisecond
+
+// fetchOnDemand fetches the placement after each call of WantPlacement, until the member stops.
+func (f *follower) fetchOnDemand() {
+	for {
+		select {
+		case <-f.wanted:
+			if !f.Coordinator.FetchPlacement(f.ctx) {
+				syncx.Sleep(f.ctx, minFetchInterval)
+			}
+		case <-f.ctx.Done():
+			return
+		}
+	}
 }

@@ -14,10 +14,7 @@ import (
 )
 
 // handler receives the messages and requests of other members from the transport.
-type handler struct {
-	*sender
-	verifier *verifier
-}
+type handler struct{ *sender }
 
 // frameBuffers is the pooled scratch space for handling one frame: its decoded messages, and the
 // answers that were produced without the engine.
@@ -91,13 +88,12 @@ func (h *handler) forEngine(now protocol.Time, late time.Duration, x *frameBuffe
 	return rest
 }
 
-// intercept handles an incoming message that should not go straight to the engine, and reports
-// whether m was one: a placement that needs verification, or a call refused because of overload.
-// Answers are appended to x.answers.
+// intercept reports whether m is a call that is refused because of overload. It then appends the answer
+// to x.answers.
 func (h *handler) intercept(m *protocol.Message, now protocol.Time, late time.Duration, x *frameBuffers) bool {
 	a, ok := m.Body.(*protocol.Ask)
 	if !ok {
-		return h.verifier.take(m)
+		return false
 	}
 	h.lastAsk.Store(int64(now))
 	applyDelay(a, late)
@@ -140,18 +136,18 @@ func (h *handler) OnRequest(ctx context.Context, from transport.Peer, kind uint8
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if p := h.Coordinator.Placement(); kind != coordinator.RequestVerdict.Kind && p.IsBanned(from.Member, from.Incarnation) {
+	if p := h.Placement(); kind != coordinator.RequestVerdict.Kind && p.IsBanned(from.Member, from.Incarnation) {
 		return nil, fmt.Errorf("member %s, incarnation %x, version %d: %w",
 			from.Member, from.Incarnation, p.Version, coordinator.ErrRemoved)
 	}
-	if kind == coordinator.RequestRelay.Kind && !h.registered() { // this member's view of the membership may still be stale
+	if kind == coordinator.RequestRelay.Kind && !h.serves() { // this member's view of the membership may still be stale
 		return nil, fmt.Errorf("relayed request of member %s: %w", from.Member, coordinator.ErrNoLeader)
 	}
 	if h.Coordinator.Handles(kind) {
 		return h.Coordinator.HandleRequest(ctx, from.Member, kind, payload)
 	}
 	var roles peer.Role
-	if h.lists(from.Member) {
+	if lists(h.Placement(), from.Member) {
 		roles = peer.Listed
 	}
 	if err := h.mux.Authorize(from.Member, roles, kind, payload); err != nil {
@@ -189,7 +185,7 @@ func (h *handler) diverged() {
 //   - If this member knows that it is lost, it has only the connections needed to join.
 func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 	early := class == transport.ClassControl || class == transport.ClassRaft
-	if !early && (!h.isOpen() || h.latest().ClusterID == "") {
+	if !early && (!h.isOpen() || h.Placement().ClusterID == "") {
 		return fmt.Errorf("member %s has no placement yet: %w", h.ID, transport.ErrNoCluster)
 	}
 	if !h.isOpen() {
@@ -198,16 +194,15 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 	if err := h.checkNotLost(); err != nil && !early {
 		return fmt.Errorf("%v: %w", err, transport.ErrNoCluster)
 	}
-	p := h.Coordinator.Placement()
+	p := h.Placement()
 	if class != transport.ClassControl && p.IsBanned(peer.Member, peer.Incarnation) {
 		return fmt.Errorf("member %s, incarnation %x, version %d: %w", peer.Member, peer.Incarnation, p.Version, transport.ErrRemoved)
 	}
-	latest := h.latest() // read once: its member list is valid only if it also lists this member
 	// The coordinator checks Raft connections itself.
-	if !early && !h.listsAt(latest, peer.Member) {
+	if !early && !lists(p, peer.Member) {
 		return fmt.Errorf("member %s, version %d: %w", peer.Member, p.Version, transport.ErrUnlisted)
 	}
-	if class >= transport.ClassMessages && class <= transport.ClassBulk && !h.joined(latest) {
+	if class >= transport.ClassMessages && class <= transport.ClassBulk && !h.joined(p) {
 		return fmt.Errorf("member %s takes no messages yet, version %d: %w", h.ID, p.Version, transport.ErrUnlisted)
 	}
 	if class == transport.ClassMessages { // take a clock baseline, so that the delay of the first message can be measured

@@ -22,17 +22,16 @@ import (
 type lifecycle struct {
 	*clusterView
 	sender    *sender
-	process   membership.Process         // only run uses it after Start
-	answer    coordinator.VerdictAnswer  // the last result of askOthers; only run uses it
-	nonces    atomic.Pointer[[]uint64]   // written to the store since this start, oldest first; never nil
-	nonceLock chan struct{}              // capacity 1: held while OutdateCopy writes a nonce
-	newNonce  chan struct{}              // capacity 1: wakes run
-	refusal   atomic.Pointer[error]      // why the registration of this start is refused, or nil
-	fetched   chan *membership.Placement // placements that fetchPlacement got from the leader, for the follower
+	process   membership.Process        // only run uses it after Start
+	answer    coordinator.VerdictAnswer // the last result of askOthers; only run uses it
+	nonces    atomic.Pointer[[]uint64]  // written to the store since this start, oldest first; never nil
+	nonceLock chan struct{}             // capacity 1: held while OutdateCopy writes a nonce
+	newNonce  chan struct{}             // capacity 1: wakes run
+	refusal   atomic.Pointer[error]     // why the registration of this start is refused, or nil
 }
 
 func newLifecycle(k *clusterView, s *sender) *lifecycle {
-	l := &lifecycle{clusterView: k, sender: s, fetched: make(chan *membership.Placement),
+	l := &lifecycle{clusterView: k, sender: s,
 		nonceLock: make(chan struct{}, 1), newNonce: make(chan struct{}, 1),
 		process: membership.Process{ID: k.ID, Incarnation: k.Incarnation, Start: k.StartNumber(), Starts: k.Starts}}
 	l.nonces.Store(new([]uint64))
@@ -90,7 +89,7 @@ func (l *lifecycle) run() {
 		if verdict == membership.MayRun && isCutOff {
 			// Nobody sends the Raft log to a process that was removed or replaced, so it has to ask.
 			verdict = l.askOthers()
-			l.fetchPlacement() // another member relays this if only the link to the leader is broken
+			l.Coordinator.FetchPlacement(l.ctx) // another member relays this if only the link to the leader is broken
 			lastContact = time.Now()
 		}
 		if verdict != membership.MayRun {
@@ -114,7 +113,7 @@ func (l *lifecycle) run() {
 
 // act takes the next action for this process, if there is one, and returns whether it may go on.
 func (l *lifecycle) act() membership.Verdict {
-	p := l.latest()
+	p := l.Placement()
 	if verdict := p.Verdict(l.process); verdict != membership.MayRun {
 		return verdict
 	}
@@ -142,7 +141,7 @@ func (l *lifecycle) act() membership.Verdict {
 	if err != nil {
 		l.Logger.Debug("the log has not taken this member's report yet", "member", l.ID, "error", err)
 	} else {
-		l.fetchPlacement()
+		l.Coordinator.FetchPlacement(l.ctx)
 	}
 	return membership.MayRun
 }
@@ -167,7 +166,7 @@ func (l *lifecycle) register(ctx context.Context) membership.Verdict {
 	err := l.Coordinator.Register(ctx, l.process)
 	if err == nil {
 		l.refusal.Store(nil)
-		l.fetchPlacement()
+		l.Coordinator.FetchPlacement(l.ctx)
 		return membership.MayRun
 	}
 	var refused membership.Result
@@ -238,13 +237,13 @@ func (l *lifecycle) finish(verdict membership.Verdict) {
 			l.Logger.Warn("cannot note in the store that it is retired", "member", l.ID, "error", err)
 		}
 	}
-	if l.answer.IsLost || l.latest().IsLost(l.process) {
+	if l.answer.IsLost || l.Placement().IsLost(l.process) {
 		if err := l.writeStore(func() error { return l.Store.MarkLost(l.ctx) }); err != nil {
 			l.Logger.Warn("cannot note in the store that it was declared lost", "member", l.ID, "error", err)
 		}
 	}
 	departure := store.Removed
-	if l.answer.HasDrained || l.latest().HasDrained(l.process) {
+	if l.answer.HasDrained || l.Placement().HasDrained(l.process) {
 		departure = store.Drained
 	}
 	switch verdict {
@@ -317,25 +316,6 @@ func (l *lifecycle) linger() {
 	}
 }
 
-// fetchPlacement fetches the newest placement from the leader. If it lists this start and can be verified,
-// fetchPlacement passes it to the follower. Raft would deliver it later: the leader retries a member that
-// was offline for long only every few seconds, and until then this member could not serve.
-func (l *lifecycle) fetchPlacement() {
-	ctx, done := context.WithTimeout(l.ctx, attemptTimeout)
-	defer done()
-	p, err := l.Coordinator.LeaderPlacement(ctx)
-	if err != nil {
-		return
-	}
-	if m, _ := p.Member(l.ID); !l.isSelf(m) || !l.Coordinator.Proven(ctx, p.Revision, l.PlacementDigest(p)) {
-		return
-	}
-	select {
-	case l.fetched <- p:
-	case <-ctx.Done():
-	}
-}
-
 // stopped records in the Raft log that this process is stopping, so that the other members need
 // not wait for a heartbeat timeout.
 func (l *lifecycle) stopped(ctx context.Context) {
@@ -352,7 +332,7 @@ func (l *lifecycle) Report(ctx context.Context, x core.Report) error {
 		return ctx.Err()
 	}
 	report := membership.Report{Member: l.ID, Incarnation: l.Incarnation, StageBegan: x.StageBegan, What: x.What}
-	if slices.Contains(l.Coordinator.Placement().Reports, report) { // the engine repeats it until the stage ends
+	if slices.Contains(l.Placement().Reports, report) { // the engine repeats it until the stage ends
 		return nil
 	}
 	return l.Coordinator.Report(ctx, []membership.Report{report})

@@ -24,7 +24,7 @@ const (
 func (l *lifecycle) countPins() {
 	for syncx.Sleep(l.ctx, pinCountInterval) {
 		have := map[string]int{}
-		for typ, n := range l.Coordinator.Placement().Replicas {
+		for typ, n := range l.Placement().Replicas {
 			if n == core.Pinned {
 				have[typ] = l.Store.Totals().Types[typ].Keys
 			}
@@ -42,7 +42,7 @@ func (l *lifecycle) countPins() {
 // newPins returns this member's counts of pinned keys, by type, that have to be recorded in the
 // Raft log: those that differ enough from the counts in the placement.
 func (l *lifecycle) newPins(have map[string]int) (out []membership.Pin) {
-	p := l.Coordinator.Placement()
+	p := l.Placement()
 	if _, listed := p.Member(l.ID); !listed {
 		return nil
 	}

@@ -20,7 +20,7 @@ func (f *follower) pruneRemovedMembers() {
 	since := map[string]time.Time{}
 	for syncx.Sleep(f.ctx, pruneInterval) {
 		for id := range *f.addresses.Load() {
-			if f.lists(id) { // also checks placements from peers: the local Raft log stalls without the leader
+			if lists(f.Placement(), id) {
 				delete(since, id)
 				continue
 			}
@@ -44,5 +44,5 @@ func (f *follower) pruneRemovedMembers() {
 // of keys any more. It skips the members in the given map, which left recently and may still wait
 // for answers.
 func (f *follower) dropUnlisted(since map[string]time.Time) {
-	f.Transport.DropUnlisted(func(id string) bool { return since[id].IsZero() && !f.lists(id) })
+	f.Transport.DropUnlisted(func(id string) bool { return since[id].IsZero() && !lists(f.Placement(), id) })
 }

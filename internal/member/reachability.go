@@ -35,20 +35,19 @@ type reachability struct {
 	mu          sync.Mutex
 	lost        uint64 // number of times that a member was found gone
 	d           *detector.Detector
-	reviewed    uint64               // generation of d at the last review
-	links       detector.Links       // the links last passed to the engine
-	members     []string             // members that get heartbeats
-	gone        map[string]bool      // members that no member reaches
-	unreachable map[string]bool      // members that this member does not reach
-	ahead       map[string]time.Time // members with a newer placement than this one, and since when
-	cluster     int                  // cluster version, which selects the format of reports
+	reviewed    uint64          // generation of d at the last review
+	links       detector.Links  // the links last passed to the engine
+	members     []string        // members that get heartbeats
+	gone        map[string]bool // members that no member reaches
+	unreachable map[string]bool // members that this member does not reach
+	cluster     int             // cluster version, which selects the format of reports
 
 	unconfirmed []string // see detector.Detector.Unconfirmed
 }
 
 func newReachability(k *clusterView) *reachability {
 	r := &reachability{clusterView: k, every: max(minHeartbeatInterval, min(k.DownAfter/heartbeatsPerTimeout, maxHeartbeatInterval)),
-		reported: make(chan struct{}, 1), gone: map[string]bool{}, unreachable: map[string]bool{}, ahead: map[string]time.Time{}}
+		reported: make(chan struct{}, 1), gone: map[string]bool{}, unreachable: map[string]bool{}}
 	r.d = detector.New(detector.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Timeout: r.DownAfter}, time.Now())
 	r.d.SetYielding(true)
 	return r
@@ -241,35 +240,14 @@ func (r *reachability) onReport(member string, told []byte, note func(*detector.
 		r.Logger.Warn("heartbeat cannot be read", "peer", member, "error", err)
 		return
 	}
+	if report.Revision > r.revision.Load() && r.isOpen() && r.Coordinator.IsPlacementSource(member) {
+		r.WantPlacement()
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := time.Now()
-	note(r.d, now, member, report)
-	r.catchUpWith(now, member, report.Revision)
+	note(r.d, time.Now(), member, report)
 	if r.d.Generation() != r.reviewed { // most heartbeats have no news
 		syncx.Signal(r.reported)
-	}
-}
-
-// catchUpDelay is how long another member may have a newer placement before this member asks for it.
-// Usually Raft delivers the placement sooner.
-const catchUpDelay = 500 * time.Millisecond
-
-// catchUpWith makes the engine fetch the placement from another member whose heartbeats have shown
-// a newer revision for catchUpDelay. That is needed when the Raft leader cannot reach this member.
-// The caller holds mu.
-func (r *reachability) catchUpWith(now time.Time, member string, revision uint64) {
-	if revision <= r.revision.Load() || !r.isOpen() {
-		delete(r.ahead, member)
-		return
-	}
-	since, known := r.ahead[member]
-	switch {
-	case !known:
-		r.ahead[member] = now
-	case now.Sub(since) >= catchUpDelay:
-		r.ahead[member] = now
-		r.Engine.Behind(member)
 	}
 }
 
@@ -299,7 +277,7 @@ func (r *reachability) Unsure(member string) bool {
 	if !r.isOpen() { // the coordinator may become the leader before Start
 		return true
 	}
-	m, _ := r.latest().Member(member)
+	m, _ := r.Placement().Member(member)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Unsure(member, m.Start)
@@ -311,13 +289,6 @@ func (r *reachability) Apart(member string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.unreachable[member]
-}
-
-// hasBrokenLink reports whether this member cannot reach another one that others still reach.
-func (r *reachability) hasBrokenLink() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.ContainsFunc(r.members, func(id string) bool { return r.unreachable[id] && !r.gone[id] })
 }
 
 // Counts returns, for metrics, the number of members that no member reaches now, and the total

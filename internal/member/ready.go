@@ -30,10 +30,7 @@ type checks struct {
 // check needs a leader or a particular other member, or one fault would take all members out of their
 // load balancer. Reporter.MayStop tells whether another member may stop.
 func (c *checks) Ready(ctx context.Context) []admin.Check {
-	p := c.Coordinator.Placement() // listings use the local Raft log, so wait for that
-	if c.reachability.hasBrokenLink() {
-		p = c.latest() // the leader may be behind that link, and the local log would never catch up
-	}
+	p := c.Placement()
 	s, err := c.statsAt(ctx, p.Version)
 	m, listed := p.Member(c.ID)
 	check := func(name string, ok bool, why string) admin.Check {

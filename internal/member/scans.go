@@ -83,7 +83,7 @@ func (e *env) scan(ctx context.Context, q *protocol.Request) protocol.Result {
 	} else if r.Code == protocol.CodeOK {
 		r.Body = body
 	}
-	r.Version = e.Coordinator.Placement().Version
+	r.Version = e.Placement().Version
 	return r
 }
 

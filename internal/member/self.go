@@ -37,11 +37,11 @@ var (
 //	goroutine                     started by  ended by
 //	reachability.run              Start       the end of ctx
 //	reachability.watchStore       Start       the end of ctx
-//	verifier.verify               take        no newer placement, or the end of ctx
 //	lifecycle.run                 Start       a final verdict, or the end of ctx
 //	lifecycle.countPins           Start       the end of ctx
 //	supervisor.run                Start       a failure, or the end of ctx
 //	follower.run                  Start       the end of ctx
+//	follower.fetchOnDemand        Start       the end of ctx
 //	follower.pruneRemovedMembers  Start       the end of ctx
 //	a client's scan               startScan   its answer, or the end of ctx
 //	checks.logReady               Start       the end of ctx
@@ -68,13 +68,13 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	k := newClusterView(&env{Config: c, opened: make(chan struct{}), done: make(chan struct{})})
 	s := &Self{clusterView: k, reachability: newReachability(k), sender: &sender{clusterView: k}}
 	s.lifecycle = newLifecycle(k, s.sender)
-	s.handler = &handler{sender: s.sender, verifier: &verifier{sender: s.sender}}
+	s.handler = &handler{s.sender}
 	s.clients = &clients{clusterView: k, sender: s.sender}
 	s.supervisor = &supervisor{clusterView: k, lifecycle: s.lifecycle, reachability: s.reachability, failed: make(chan struct{})}
 	s.checks = &checks{clusterView: k, lifecycle: s.lifecycle, supervisor: s.supervisor, reachability: s.reachability}
 	s.selfChanges = &selfChanges{clusterView: k, checks: s.checks}
 	s.archive = &archive{clusterView: k, reachability: s.reachability}
-	s.follower = &follower{clusterView: k, lifecycle: s.lifecycle, sender: s.sender, reachability: s.reachability}
+	s.follower = &follower{clusterView: k, sender: s.sender, reachability: s.reachability}
 
 	requestChanges.Handle(&k.mux, k.answerPoll)
 
@@ -104,6 +104,7 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 	s.ctx = ctx
 	close(s.opened)
 	s.wg.Go(s.follower.run)
+	s.wg.Go(s.fetchOnDemand)
 	s.wg.Go(s.lifecycle.run)
 	s.wg.Go(s.countPins)
 	s.wg.Go(s.supervisor.run)
@@ -121,9 +122,6 @@ func Of(node calls.Holder) *Self { return calls.Of(node).(*Self) }
 func (s *Self) Do(ctx context.Context, c calls.Call) (protocol.Result, error) {
 	return s.Caller.Do(ctx, c)
 }
-
-// Placement returns the newest placement that this member knows, as its calls use it.
-func (s *Self) Placement() *membership.Placement { return s.Caller.Placement() }
 
 // Inspect implements coordinator.Inspector.
 func (s *Self) Inspect(ctx context.Context, p *membership.Placement) coordinator.Inventory {

@@ -1,9 +1,9 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net"
 	"reflect"
 	"slices"
@@ -52,6 +52,18 @@ func create(t *testing.T, id string, rings RingDigester) *Self {
 // start starts a member in memory.
 func start(t *testing.T, id string) *Self { return startWith(t, id, new(RingDigests)) }
 
+// placements lets a test replace the placement of a member.
+type placements struct {
+	*coordinator.Coordinator
+	forced atomic.Pointer[membership.Placement]
+}
+
+func (p *placements) Placement() *membership.Placement {
+	return cmp.Or(p.forced.Load(), p.Coordinator.Placement())
+}
+
+func force(s *Self, p *membership.Placement) { s.Caller.Placements.(*placements).forced.Store(p) }
+
 func startWith(t *testing.T, id string, rings RingDigester) *Self {
 	t.Helper()
 	s := create(t, id, rings)
@@ -75,7 +87,7 @@ func startWith(t *testing.T, id string, rings RingDigester) *Self {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.Caller.Router, p.Caller.Placements = p.Engine, p.Coordinator
+	p.Caller.Router, p.Caller.Placements = p.Engine, &placements{Coordinator: p.Coordinator}
 	p.Reporter = status.New(status.Config{Member: s, ID: id, Log: p.Coordinator, Logger: log})
 	s.Start(ctx, p)
 	t.Cleanup(func() {
@@ -124,17 +136,6 @@ func TestCoordinatorCallsBeforeStart(t *testing.T) {
 	}
 }
 
-// TestMeet passes a member the addresses in another member's placement. It uses them for members
-// that its log does not list yet. They do not replace addresses from the log.
-func TestMeet(t *testing.T) {
-	k := newClusterView(&env{})
-	k.addresses.Store(&map[string]string{"a": "h:1"})
-	k.addAddresses(&protocol.Placement{Members: []protocol.MemberInfo{{ID: "a", Address: "h:9"}, {ID: "b", Address: "h:2"}, {ID: "c"}}})
-	if got, want := *k.addresses.Load(), map[string]string{"a": "h:1", "b": "h:2"}; !maps.Equal(got, want) {
-		t.Errorf("members are found at %v, want %v", got, want)
-	}
-}
-
 // TestLeavesWhatTheLogHasSkipped makes a member learn from the leader that it is on the ring. The
 // next placement that it sees already lists it as removed. The member must notice that.
 func TestLeavesWhatTheLogHasSkipped(t *testing.T) {
@@ -146,7 +147,7 @@ func TestLeavesWhatTheLogHasSkipped(t *testing.T) {
 	}
 	w := s.Coordinator.Watch()
 	defer w.Close()
-	for !s.registered() {
+	for !s.serves() {
 		select {
 		case <-w.C():
 		case <-ctx.Done():
@@ -164,8 +165,8 @@ func TestLeavesWhatTheLogHasSkipped(t *testing.T) {
 			m.State, m.Cause = membership.Left, membership.CauseRequested
 		}
 	}
-	s.fetched <- &on
-	s.fetched <- &off
+	force(s, &on)
+	force(s, &off)
 	select {
 	case <-s.Done():
 	case <-ctx.Done():
@@ -189,7 +190,7 @@ func TestJoinerTakesNoMessages(t *testing.T) {
 		if c.incarnation == 0 {
 			then.Members = then.Members[1:]
 		}
-		s.newest.Store(&then)
+		force(s, &then)
 		for class := transport.ClassRaft; class <= transport.ClassHeartbeat; class++ {
 			engine := class == transport.ClassMessages || class == transport.ClassReplication || class == transport.ClassBulk
 			err := s.Admit(transport.Identity{Member: "removed since", Incarnation: 7}, class)
@@ -214,8 +215,8 @@ func TestAdmitWhilePlacementChanges(t *testing.T) {
 	defer stop()
 	wg.Go(func() {
 		for ctx.Err() == nil {
-			s.newest.Store(&before)
-			s.newest.Store(&after)
+			force(s, &before)
+			force(s, &after)
 		}
 	})
 	peer := transport.Identity{Member: "removed", Incarnation: 7}

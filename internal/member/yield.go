@@ -30,7 +30,7 @@ func (l *lifecycle) Yield() {
 	if !l.isOpen() || !l.Coordinator.Led() || l.Coordinator.Err() != nil {
 		return
 	}
-	p := l.Coordinator.Placement()
+	p := l.Placement()
 	if m, ok := p.Member(l.ID); !ok || !l.isSelf(m) || len(p.Members) == 1 {
 		return
 	}

@@ -81,11 +81,6 @@ func (a *Attacker) sendFrames(ctx context.Context, to Target) {
 		m.To = to.Raft.Member
 		m.FromInc = id.Incarnation
 		m.Version = id.Version
-		if b, ok := m.Body.(*protocol.NewPlacement); ok {
-			v := *b.Placement
-			v.Revision, v.Version = a.Look().Placement.Revision+1000, a.Look().Placement.Version+1000
-			m.Body = &protocol.NewPlacement{Placement: &v}
-		}
 		b := wire.Append(nil, []protocol.Message{m}, 0)
 		if a.rng.IntN(4) > 0 {
 			b = a.mutated(b)
@@ -192,7 +187,7 @@ func (a *Attacker) peerRequests(to Target) []peerRequest {
 		{"digest", coordinator.RequestDigest.Kind,
 			msgpack.Marshal(map[string]any{"member": a.ID, "cluster_id": p.ClusterID,
 				"revision": p.Revision, "digest": a.rng.Uint64()}), true},
-		{"proof", coordinator.RequestProof.Kind, msgpack.Marshal(map[string]any{"revision": p.Revision}), true},
+		{"fetch", coordinator.RequestFetch.Kind, msgpack.Marshal(a.rng.Uint64N(p.Revision + 2)), true},
 		{"join", coordinator.RequestJoin.Kind, join(a.ID, pick(a, "127.0.0.1:1", "nowhere.invalid:1", victim.Address)), true},
 		{"a join in the name of a member", coordinator.RequestJoin.Kind, join(victim.ID, pick(a, "127.0.0.1:1", victim.Address)), false},
 		{"a claim in the name of a member", coordinator.RequestClaim.Kind, join(victim.ID, "127.0.0.1:1"), false},

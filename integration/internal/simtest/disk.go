@@ -219,7 +219,7 @@ func (h *host) originOf(shard int, p *core.Persist) origin {
 func (h *host) persist(p *core.Persist) {
 	by := h.by[p]
 	delete(h.by, p)
-	if p.Placement != nil && h.joint.Passes(h.s.now, p) {
+	if p.Placement != nil && h.joint.Passes(p) {
 		h.s.checks.placement(h, p.Placement)
 		h.disk.placement = p.Placement
 	}

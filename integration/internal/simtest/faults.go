@@ -112,7 +112,7 @@ func (in injector) leaveBehind(h *host) {
 	}
 }
 
-// withholdPlacements cuts a member off from all placement updates for d, both from Raft and from peers. It
+// withholdPlacements cuts a member off from all placement updates for d, both from Raft and by fetching. It
 // still receives other messages, but its links to some peers are cut. The member keeps working
 // under its old placement, while the others may have moved on without it.
 func (in injector) withholdPlacements(h *host, d time.Duration) {

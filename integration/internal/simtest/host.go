@@ -409,7 +409,7 @@ func (h *host) ahead() protocol.Time {
 // do carries out one effect.
 func (h *host) do(e core.Effect) {
 	s := h.s
-	if _, persist := e.(*core.Persist); !persist && core.Concerns(e) && !h.joint.Passes(s.now, e) {
+	if _, persist := e.(*core.Persist); !persist && core.Concerns(e) && !h.joint.Passes(e) {
 		return
 	}
 	switch e := e.(type) {
@@ -450,9 +450,7 @@ func (h *host) do(e core.Effect) {
 	case *core.Report:
 		s.log.report(h, e)
 	case *core.WantPlacement:
-		if s.chance(0.5) {
-			s.log.catchUp(h)
-		}
+		s.log.fetch(h)
 	case *core.Note:
 		s.trace.add(s.now, "%s note %s %s %s %s", h.id, e.What, e.Key, e.Peer, e.Text)
 	case *protocol.Ended:

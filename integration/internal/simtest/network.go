@@ -45,13 +45,6 @@ func (n *network) stall(l link, d time.Duration) {
 
 func (n *network) isCut(l link) bool { return !n.s.calm && n.s.now < n.cut[l] }
 
-// hides reports whether m carries a placement to a member that is cut off from placement updates.
-func (n *network) hides(m protocol.Message) bool {
-	_, placement := m.Body.(*protocol.NewPlacement)
-	h := n.s.host(m.To)
-	return placement && h != nil && n.s.now < h.blind
-}
-
 // envelope is a batch of messages from one process to one member, waiting to be sent in one frame.
 type envelope struct {
 	ms   []protocol.Message
@@ -96,7 +89,7 @@ func (n *network) send(ms []protocol.Message) {
 		s.reach("together")
 	}
 	if !s.calm {
-		if n.isCut(l) || n.hides(ms[0]) {
+		if n.isCut(l) {
 			return
 		}
 		if s.chance(s.o.Net.Loss) {
@@ -358,8 +351,6 @@ func describeBody(b protocol.Body) string {
 		return fmt.Sprintf("probe %s %s op %x", b.Key, b.Stamp, b.Op)
 	case *protocol.Confirmed:
 		return fmt.Sprintf("confirmed %s %s promised %s op %x", b.Key, b.Code, b.Promised, b.Op)
-	case *protocol.NewPlacement:
-		return "newview " + b.Placement.String()
 	case *protocol.Purge:
 		return fmt.Sprintf("purge %d copies", len(b.Copies))
 	case *protocol.Empty:

@@ -118,8 +118,7 @@ type Log struct {
 	// Bloc is the fraction of completed steps after which a majority of an old replica set is
 	// partitioned off for a while, without learning that the step has ended.
 	Bloc float64
-	// Spread makes one member act as the Raft leader and forward placements to the others. The
-	// role moves to another member every few versions.
+	// Spread makes members fetch each new placement at once, as after a heartbeat of the leader.
 	Spread bool
 }
 

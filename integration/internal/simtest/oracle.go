@@ -140,6 +140,9 @@ func (l *oracle) rings(old *membership.Placement) {
 
 func (l *oracle) spread(v *protocol.Placement) {
 	for _, h := range l.s.hosts {
+		if l.s.o.Log.Spread && h.up() {
+			l.fetch(h)
+		}
 		if !l.s.calm && l.s.chance(l.s.o.Log.Skip) {
 			l.s.fault("log-skip")
 			continue
@@ -233,22 +236,38 @@ func (l *oracle) knows(h *host) bool {
 	return ok && m.Incarnation == h.inc && m.Start == h.process()
 }
 
-// tell delivers a placement to a member, unless the member is down, is cut off from Raft, or has
-// already been given this placement or a newer one.
+// tell delivers a placement through Raft, unless the member is cut off from that.
 func (l *oracle) tell(h *host, v *protocol.Placement) {
-	if v == nil || !h.up() || v.Revision <= h.seen || l.s.now < h.deaf && !l.s.calm {
-		return
+	if l.s.now >= h.deaf || l.s.calm {
+		h.adopt(v)
 	}
-	if !h.reads(v.Cluster) {
-		return
-	}
-	h.seen = v.Revision
-	h.step(&core.PlacementChanged{Placement: v, Lead: l.s.o.Log.Spread && h == l.s.hosts[v.Version/termVersions%uint64(len(l.s.hosts))]})
 }
 
-// termVersions is the number of placement versions after which the simulated leadership moves to
-// the next member.
-const termVersions = 4
+// fetch delivers a recent placement outside Raft, unless the member is cut off from all voters. One that
+// is not the leader may be behind.
+func (l *oracle) fetch(h *host) {
+	n := len(l.placements)
+	if n == 0 {
+		return
+	}
+	v := l.placements[n-1]
+	if !l.s.calm && l.s.chance(0.3) {
+		v = l.placements[n-1-l.s.rand.IntN(min(n, earlier))]
+	}
+	h.later(l.s.between(time.Millisecond, 10*time.Millisecond), func() {
+		if l.s.now >= h.blind || l.s.calm {
+			h.adopt(v)
+		}
+	})
+}
+
+// adopt gives a placement to the process, unless it has been given this one or a newer one.
+func (h *host) adopt(v *protocol.Placement) {
+	if v != nil && h.up() && v.Revision > h.seen && h.reads(v.Cluster) {
+		h.seen = v.Revision
+		h.step(&core.PlacementChanged{Placement: v})
+	}
+}
 
 func (l *oracle) newest() *protocol.Placement {
 	if len(l.placements) == 0 {

@@ -1,0 +1,69 @@
+package coordinator
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"chainmail/coordinator/membership"
+)
+
+// A follower learns of a commit only with the leader's next message. It can fetch the placement before that,
+// and pass it on to a member that does not reach the leader.
+func TestFetchIsAheadOfRaft(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		ids := names(3)
+		for _, id := range ids {
+			c.start(id, func(cfg *Config) {
+				production(cfg)
+				cfg.commitTimeout = 200 * time.Millisecond
+			})
+		}
+		if err := c.members[ids[0]].Bootstrap(c.ctx, voters(ids...), false); err != nil {
+			c.t.Fatal(err)
+		}
+		c.placed(ids...)
+		leader, first := c.leader(), c.follower()
+		var second *member
+		for _, m := range c.members {
+			if m != leader && m != first {
+				second = m
+			}
+		}
+		c.net.loseAnswers(func(from, to string, kind uint8) bool {
+			return from == addrOf(second.id) && to == addrOf(leader.id) && kind == RequestFetch.Kind
+		})
+		wasAhead := false
+		for rate := range int64(10) {
+			if err := leader.SetLimits(c.ctx, membership.Limits{Rate: (rate + 1) << 20}); err != nil {
+				c.t.Fatal(err)
+			}
+			want := leader.Placement()
+			for _, m := range []*member{first, second} {
+				m.FetchPlacement(c.ctx)
+				if got := m.Placement(); membership.Digest(got) != membership.Digest(want) {
+					c.t.Errorf("member %s: got %v, want %v", m.id, got, want)
+				}
+				if m.FetchPlacement(c.ctx) {
+					c.t.Errorf("member %s: got %v, want nothing newer", m.id, m.Placement())
+				}
+			}
+			wasAhead = wasAhead || first.local.Placement().Revision < want.Revision
+		}
+		if !wasAhead {
+			c.t.Error("Raft was always faster, so the test has shown nothing")
+		}
+	})
+}
+
+// Raft decides whether the copies of a member are still valid after a recovery.
+func TestRecoveryIsNotFetched(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown("a", "b", "c")
+		recovered := membership.Recover(*c.leaderPlacement(), membership.Recovery{})
+		c.leader().fsm.setFetched(&recovered)
+		if m := c.follower(); m.FetchPlacement(c.ctx) {
+			c.t.Errorf("got %v, want nothing newer", m.Placement())
+		}
+	})
+}
