@@ -128,8 +128,9 @@ func (s *splitCluster) serving() (hosts []string) {
 			return call(ctx) == nil
 		}
 		n := s.Node(host)
-		if n != nil && (succeeds(n.WaitReady) ||
-			succeeds(func(ctx context.Context) error { return n.Tell(ctx, rpc.Request{Type: "kv", Key: "k", Method: "put"}) }) ||
+		tell := func(ctx context.Context) error { return n.Tell(ctx, rpc.Request{Type: "kv", Key: "k", Method: "put"}) }
+		// A process without a placement only queues a Tell, like each one that waits for its first leader.
+		if n != nil && (succeeds(n.WaitReady) || coordinator.Of(n).Placement().ClusterID != "" && succeeds(tell) ||
 			succeeds(func(ctx context.Context) error { _, _, err := n.KV().Get(ctx, "k"); return err }) ||
 			succeeds(func(ctx context.Context) error { _, err := n.KV().Put(ctx, "k", nil); return err })) {
 			hosts = append(hosts, host)
