@@ -36,7 +36,6 @@ type Limits struct {
 	// PendingPerAddress limits the connections to BindAddr from one remote address that have not
 	// identified themselves yet. Raise it if many members share an address. Local ones are exempt.
 	PendingPerAddress int
-	ActivationRate    int // activations per second that the messages of one other member may start
 
 	// Limits of clients, which are not members. See package client.
 	ClientConnections int // connections of all clients; at most about an eighth of the limit on open files
@@ -60,7 +59,7 @@ func (l *Limits) all() []namedLimit {
 	return []namedLimit{
 		{"max_message", &l.State, c.State}, {"queued_messages", &l.Queued, c.Queued},
 		{"queued_bytes", &l.QueuedBytes, c.QueuedBytes}, {"mailbox", &l.Mailbox, c.Mailbox},
-		{"pending_per_address", &l.PendingPerAddress, t.SilentFrom}, {"activation_rate", &l.ActivationRate, c.Starts},
+		{"pending_per_address", &l.PendingPerAddress, t.SilentFrom},
 		{"client_connections", &l.ClientConnections, t.Clients}, {"client_calls", &l.ClientCalls, t.ClientCalls},
 		{"client_bytes", &l.ClientBytes, t.ClientBytes},
 	}
@@ -91,7 +90,7 @@ func (l Limits) check() error {
 }
 
 func (l Limits) core() protocol.Limits {
-	return protocol.Limits{Queued: l.Queued, QueuedBytes: l.QueuedBytes, Mailbox: l.Mailbox, State: l.State, Starts: l.ActivationRate}
+	return protocol.Limits{Queued: l.Queued, QueuedBytes: l.QueuedBytes, Mailbox: l.Mailbox, State: l.State}
 }
 
 func (l Limits) transport() transport.Limits {

@@ -120,7 +120,6 @@ type Engine struct {
 	workers     []*worker
 	aggregator  aggregator
 	assignments assignments
-	prepares    *prepares
 	refused     atomic.Uint64 // messages refused because the queue was full
 	served      atomic.Uint64 // number of batches that contained foreground work, see noteForeground
 	commits     committer
@@ -161,7 +160,7 @@ func Start(cfg Config) (*Engine, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	e := &Engine{cfg: cfg, log: cfg.Logger.Named("engine"), prepares: newPrepares(), failed: make(chan struct{})}
+	e := &Engine{cfg: cfg, log: cfg.Logger.Named("engine"), failed: make(chan struct{})}
 	e.start = e.clock()
 	e.ctx, e.stop = context.WithCancel(context.Background())
 	e.cores = core.NewShards(cfg.Core, protocol.Shards, e.Now(), cfg.Store, cfg.Saved)
@@ -213,11 +212,8 @@ func (e *Engine) Writes() (n uint64, took time.Duration) {
 	return e.commits.writes.Load(), time.Duration(e.commits.took.Load())
 }
 
-// Refused returns how many messages from other members were refused because the queue was full,
-// and how many Prepares were refused by the rate limit maxPreparesPerSecond.
-func (e *Engine) Refused() (full, prepares uint64) {
-	return e.refused.Load(), e.prepares.refused.Load()
-}
+// Refused returns how many messages from other members were refused because the queue was full.
+func (e *Engine) Refused() uint64 { return e.refused.Load() }
 
 // Failed returns a channel that is closed when this member must stop, for example because its store
 // has failed. Err then returns the reason.
@@ -266,9 +262,8 @@ func (e *Engine) SetPlacement(v *protocol.Placement) {
 // Deliver passes the messages of one frame from another member to the cores, in order. more
 // reports that another message is about to follow.
 //
-// It returns the messages that it refused, because their sender has too many queued or prepares
-// the same key too often. The sender retransmits protocol messages by itself, but the caller must
-// answer a refused protocol.Ask with an error.
+// It returns the messages that it refused, because their sender has too many queued. The sender
+// retransmits protocol messages by itself, but the caller must answer a refused protocol.Ask with an error.
 //
 // Deliver does not retain the slice, but takes ownership of the messages that it accepts. It may
 // step a core on the calling goroutine; see stepOrWake.
@@ -288,9 +283,6 @@ func (e *Engine) Deliver(ms []protocol.Message, more bool) (refused []protocol.M
 // deliver queues one message for its shard, and reports whether it was accepted. alone reports that no
 // other message is about to follow.
 func (e *Engine) deliver(m protocol.Message, alone bool) (taken bool) {
-	if !e.admit(&m) {
-		return false
-	}
 	w := e.workers[int(m.Shard)%len(e.workers)]
 	queue, isBackground := &w.in, isTransfer(m.Body)
 	if isBackground {
@@ -306,12 +298,6 @@ func (e *Engine) deliver(m protocol.Message, alone bool) (taken bool) {
 		w.in.wakeLoop()
 	}
 	return true
-}
-
-// admit returns false for a Prepare that exceeds the rate limit.
-func (e *Engine) admit(m *protocol.Message) bool {
-	b, isPrepare := m.Body.(*protocol.Prepare)
-	return !isPrepare || e.prepares.take(m.From, b.Key, e.Now())
 }
 
 // PeerLost tells the core that messages to a member may have been lost.
@@ -331,8 +317,7 @@ func (e *Engine) SaveMemory(on bool) { e.give(&core.SaveMemory{On: on}) }
 // pull ranges only slowly, so that the store does not stall all writes.
 func (e *Engine) Throttle(on bool) { e.give(&core.Throttle{On: on}) }
 
-// SetLimits changes the running cores' limits on queued messages, cache memory, the size of keys
-// and the load from one peer.
+// SetLimits changes the running cores' limits on queued messages, cache memory and the size of keys.
 func (e *Engine) SetLimits(l protocol.Limits) { e.give(&core.SetLimits{Limits: l}) }
 
 // Do runs f on the core of a shard, between two steps. It is meant for queries. If ctx is done or

@@ -99,21 +99,17 @@ func (w *worker) count(ms []protocol.Message) (n int) {
 func (w *worker) deliver(ms []protocol.Message) (refused []protocol.Message) {
 	g := &core.Group{Msgs: make([]protocol.Message, 0, w.count(ms))}
 	for i := range ms {
-		switch m := &ms[i]; {
-		case w.shards>>m.Shard&1 == 0:
-		case w.admit(m):
-			g.Msgs = append(g.Msgs, *m)
-		default:
-			refused = append(refused, *m)
+		if w.shards>>ms[i].Shard&1 != 0 {
+			g.Msgs = append(g.Msgs, ms[i])
 		}
 	}
 	if len(g.Msgs) == 0 {
-		return refused
+		return nil
 	}
 	if !w.in.offer(item{in: g, shards: core.Takers(g, protocol.Shards)}) {
 		w.refused.Add(uint64(len(g.Msgs)))
-		return append(refused, g.Msgs...)
+		return g.Msgs
 	}
 	w.in.wakeLoop()
-	return refused
+	return nil
 }

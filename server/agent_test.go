@@ -360,10 +360,10 @@ func TestLimitsAreReadAgain(t *testing.T) {
 		return strings.Contains(log.text.String(), words)
 	}
 	reload(lines, func() bool {
-		return maps.Equal(limits(), want) && says(fmt.Sprintf(" activation_rate=%d", want["activation_rate"]))
+		return maps.Equal(limits(), want) && says(fmt.Sprintf(" client_calls=%d", want["client_calls"]))
 	})
 	reload(lines+"}\nzone = \"z\"\ntransfer {\n", func() bool { return says("settings=zone") })
-	reload("activation_rate = 0\n", func() bool { return says("limits.activation_rate is 0") })
+	reload("client_calls = 0\n", func() bool { return says("limits.client_calls is 0") })
 	if have := limits(); !maps.Equal(have, want) {
 		t.Errorf("an invalid limit changes them to %v", have)
 	}

@@ -2,7 +2,6 @@ package core
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"chainmail/engine/protocol"
@@ -61,12 +60,7 @@ func (o *owner) admit(s *slot, h *queuedMessage) protocol.Result {
 	case o.mustWaitForMemory(s, h):
 		return protocol.Result{Code: protocol.CodeRedirect, Text: "too many large keys are in use"} // the sender retries
 	case a == nil:
-		// The message starts an activation. One peer must not use up this member with those.
-		starts := o.env.perShard(limits.Starts)
-		if h.origin != o.env.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.env.now, starts) {
-			const format = "messages of member %s started %d activations in this shard of the keys in this second"
-			return protocol.Result{Code: protocol.CodeRedirect, Text: fmt.Sprintf(format, h.origin, starts)} // the sender retries
-		}
+		// The message starts an activation, whose mailbox is empty.
 	case a.ending != "":
 		// This activation runs no more messages. The sender retries, and reaches the next one.
 		return protocol.Result{Code: protocol.CodeRedirect, Owner: o.cluster.place(s).owner, Text: "the activation is ending"}

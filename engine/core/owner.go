@@ -33,9 +33,8 @@ type owner struct {
 	// on a full disk.
 	lastUnstored protocol.Epoch
 
-	starts             startLimiter
-	remoteStartLimiter remoteStartLimiter
-	hot                hot
+	starts startLimiter
+	hot    hot
 }
 
 func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handover) *owner {
@@ -50,8 +49,7 @@ func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handove
 		admission:  load,
 
 		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, inFlight: map[uint64]inFlight{},
-		starts:             startLimiter{wave: 1, fewest: minStarts, maximum: maxStarts, allowed: maxStarts},
-		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}},
+		starts: startLimiter{wave: 1, fewest: minStarts, maximum: maxStarts, allowed: maxStarts},
 	}
 }
 

@@ -29,7 +29,6 @@ type Stats struct {
 	DroppedAnswers         uint64 // answers to pulls of ranges and to fetches that were no longer awaited
 	Expired                uint64 // keys that were deleted without an activation
 	Scrubbed               uint64 // copies that were checked for damage
-	Postponed              uint64 // messages rejected because their sender exceeded Limits.Starts
 }
 
 // Stats returns a snapshot of the Core's counters and status.
@@ -40,7 +39,7 @@ func (c *Core) Stats() Stats {
 		Orphans: c.sweep.countOrphans(), Swept: c.sweep.swept, HandingOver: c.handover.offers,
 		CacheBytes: c.copies.cache.bytes, CacheHits: c.copies.cache.hits, CacheMisses: c.copies.cache.misses,
 		Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
-		Taken:  c.receiver.taken, Scrubbed: c.scrub.checked, Postponed: c.owner.remoteStartLimiter.refused,
+		Taken:  c.receiver.taken, Scrubbed: c.scrub.checked,
 		Expired: c.expiry.deleted, DroppedAnswers: c.receiver.droppedAnswers,
 	}
 	if c.cluster.placement != nil {
@@ -78,7 +77,6 @@ func (s *Stats) Add(o Stats) {
 	s.DroppedAnswers += o.DroppedAnswers
 	s.Expired += o.Expired
 	s.Scrubbed += o.Scrubbed
-	s.Postponed += o.Postponed
 	s.CacheHits += o.CacheHits
 	s.CacheMisses += o.CacheMisses
 }

@@ -73,26 +73,3 @@ func (o *owner) start(k protocol.Key, method string) {
 	o.starts.last = o.env.now
 	o.runInternal(s.act, method)
 }
-
-// remoteStartLimiter is a per-peer rate limiter for the activations that messages from other
-// members start here. It counts in fixed one-second windows.
-type remoteStartLimiter struct {
-	until   protocol.Time // end of the current window
-	started map[string]int
-	refused uint64
-}
-
-// mayStart reports whether a message from member may start an activation now, and counts the
-// attempt. Each member may start up to maximum activations per second.
-func (g *remoteStartLimiter) mayStart(member string, now protocol.Time, maximum int) bool {
-	if now >= g.until {
-		clear(g.started)
-		g.until = now + 1000*ms
-	}
-	if g.started[member] >= maximum {
-		g.refused++
-		return false
-	}
-	g.started[member]++
-	return true
-}

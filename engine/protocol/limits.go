@@ -96,8 +96,7 @@ type TypeConfig struct {
 	HasPlainExpiry bool
 }
 
-// Limits bound the memory that a Core uses, and the load that any one peer can put on it. Zero
-// fields take the values of DefaultLimits.
+// Limits bound the memory that a Core uses. Zero fields take the values of DefaultLimits.
 type Limits struct {
 	Queued      int // messages queued for all keys together
 	QueuedBytes int // bytes of those messages
@@ -107,13 +106,11 @@ type Limits struct {
 	// It is at most MaxStateBytes.
 	State int
 	Name  int // bytes of a key's name
-
-	Starts int // activations per second that one peer's messages may start
 }
 
 // DefaultLimits holds the default value of each field of Limits.
 var DefaultLimits = Limits{Queued: 65536, QueuedBytes: 64 << 20, Mailbox: 1024, CacheBytes: 256 << 20,
-	State: DefaultState, Name: DefaultName, Starts: defaultPeerStarts}
+	State: DefaultState, Name: DefaultName}
 
 // WithDefaults returns the limits with DefaultLimits in place of zeros.
 func (l Limits) WithDefaults() Limits {
@@ -125,12 +122,5 @@ func (l Limits) WithDefaults() Limits {
 	l.State = cmp.Or(l.State, d.State)
 	l.State = min(l.State, MaxStateBytes)
 	l.Name = cmp.Or(l.Name, d.Name)
-	l.Starts = cmp.Or(l.Starts, d.Starts)
 	return l
 }
-
-// defaultPeerStarts is the default limit on the activations per second that one peer's messages
-// may start (Limits.Starts). It is about half of the activations that a member can start per
-// second. For comparison, a cluster of three handles about 13,000 writes to new keys per second in
-// total.
-const defaultPeerStarts = 20_000

@@ -288,7 +288,7 @@ func TestSetLimits(t *testing.T) {
 		}
 		is(fmt.Sprintf("limit %d set as number %d", x.state, i), x.state5, x.state2)
 	}
-	for _, l := range []chainmail.Limits{{State: chainmail.MaxMessage + 1}, {ActivationRate: -1}} {
+	for _, l := range []chainmail.Limits{{State: chainmail.MaxMessage + 1}, {Mailbox: -1}} {
 		if err := n.Admin().SetLimits(l); err == nil || n.Admin().Limits() != chainmail.DefaultLimits() {
 			t.Errorf("%+v: %v, and the limits are %+v", l, err, n.Admin().Limits())
 		}

@@ -54,8 +54,8 @@ var (
 	metricQueued      = gauge("queued_messages", "Messages that wait for their key.")
 	metricQueuedBytes = gauge("queued_bytes", "Bytes of the messages that wait for their key.")
 	metricRefusals    = counter("refused_messages_total",
-		"Messages of other members that were refused because their sender had reached a limit: queue, prepares, "+
-			"activations, commands, or requests that are being answered. Calls of clients are requests, too.", "limit")
+		"Messages of other members that were refused because their sender had reached a limit: queue, "+
+			"commands, or requests that are being answered. Calls of clients are requests, too.", "limit")
 	metricRequests = counter("requests_total",
 		"Calls that callers here and clients have made, by outcome: ok, or the code of the error. "+
 			"Without an HTTP API, counting begins with the first scrape.", "type", "method", "outcome")
@@ -210,10 +210,7 @@ func (r *Reporter) engine(put func(*metric, float64, ...string)) {
 	put(metricCacheLookups, float64(s.CacheMisses), "key", "miss")
 	put(metricExpired, float64(s.Expired+r.Host.Stats().Expired.Load()))
 	put(metricScrubbed, float64(s.Scrubbed))
-	queue, prepares := r.Engine.Refused()
-	put(metricRefusals, float64(queue), "queue")
-	put(metricRefusals, float64(prepares), "prepares")
-	put(metricRefusals, float64(s.Postponed), "activations")
+	put(metricRefusals, float64(r.Engine.Refused()), "queue")
 }
 
 func (r *Reporter) actors(put func(*metric, float64, ...string)) {

@@ -60,7 +60,7 @@ func (f *File) Agent() (Agent, error) {
 				SkipEntries: f.Raft.SkipEntries},
 			Limits: chainmail.Limits{Queued: f.Limits.QueuedMessages, QueuedBytes: int(p.size("limits.queued_bytes", f.Limits.QueuedBytes)),
 				Mailbox: f.Limits.Mailbox, State: int(p.size("limits.max_message", f.Limits.MaxMessage)),
-				PendingPerAddress: f.Limits.PendingPerAddress, ActivationRate: f.Limits.ActivationRate,
+				PendingPerAddress: f.Limits.PendingPerAddress,
 				ClientConnections: f.Limits.ClientConnections, ClientCalls: f.Limits.ClientCalls,
 				ClientBytes: int(p.size("limits.client_bytes", f.Limits.ClientBytes)), Memory: p.size("limits.memory", f.Limits.Memory)},
 			Transfer: membership.Limits{Rate: p.size("transfer.rate_limit", f.Transfer.RateLimit), CPUPercent: f.Transfer.CPUPercent},
@@ -155,9 +155,9 @@ func (f *File) check(a Agent) error {
 // zeroLimit returns the name of the first setting in the block "limits" that is 0, or "". Such a
 // setting is rejected, because a Node would silently use its default instead.
 func zeroLimit(l chainmail.Limits) string {
-	keys := []string{"queued_messages", "queued_bytes", "mailbox", "pending_per_address", "activation_rate",
+	keys := []string{"queued_messages", "queued_bytes", "mailbox", "pending_per_address",
 		"client_connections", "client_calls", "client_bytes"}
-	values := []int{l.Queued, l.QueuedBytes, l.Mailbox, l.PendingPerAddress, l.ActivationRate,
+	values := []int{l.Queued, l.QueuedBytes, l.Mailbox, l.PendingPerAddress,
 		l.ClientConnections, l.ClientCalls, l.ClientBytes}
 	if i := slices.Index(values, 0); i >= 0 {
 		return keys[i]

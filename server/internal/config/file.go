@@ -118,7 +118,6 @@ type Limits struct {
 
 	HTTPConnections   int `hcl:"http_connections,optional"`
 	PendingPerAddress int `hcl:"pending_per_address,optional"`
-	ActivationRate    int `hcl:"activation_rate,optional"`
 
 	ClientConnections int    `hcl:"client_connections,optional"`
 	ClientCalls       int    `hcl:"client_calls,optional"`
@@ -130,7 +129,7 @@ func defaultLimits() *Limits {
 	return &Limits{
 		MaxMessage: FormatSize(int64(l.State)), QueuedMessages: l.Queued, QueuedBytes: FormatSize(int64(l.QueuedBytes)),
 		Mailbox: l.Mailbox, Memory: "0",
-		HTTPConnections: 4096, PendingPerAddress: l.PendingPerAddress, ActivationRate: l.ActivationRate,
+		HTTPConnections: 4096, PendingPerAddress: l.PendingPerAddress,
 		ClientConnections: l.ClientConnections, ClientCalls: l.ClientCalls, ClientBytes: FormatSize(int64(l.ClientBytes)),
 	}
 }
