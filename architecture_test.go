@@ -37,7 +37,7 @@ const (
 // layers orders the packages of the product from the bottom up. A package imports only packages of earlier
 // rows, so each of them can be read and tested without those after it.
 var layers = []layer{
-	{packages: "internal/binenc internal/descriptors internal/detector internal/logging internal/dns internal/plural " +
+	{packages: "internal/binenc internal/budget internal/descriptors internal/detector internal/logging internal/dns internal/plural " +
 		"internal/msgpack internal/syncx internal/watchdog rpc"},
 	{packages: "internal/peer"},
 	{packages: "ring", without: "* net", why: "the ring is pure, and knows nobody"},

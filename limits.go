@@ -43,6 +43,9 @@ type Limits struct {
 	ClientBytes       int // size of these calls; all connections together may have twice as much
 }
 
+// defaultClientBytes fits several messages of the maximum size.
+const defaultClientBytes = 64 << 20
+
 // DefaultLimits returns the resource limits that a member has unless others are configured.
 func DefaultLimits() Limits { return Limits{}.complete() }
 
@@ -61,7 +64,7 @@ func (l *Limits) all() []namedLimit {
 		{"queued_bytes", &l.QueuedBytes, c.QueuedBytes}, {"mailbox", &l.Mailbox, c.Mailbox},
 		{"pending_per_address", &l.PendingPerAddress, t.SilentFrom},
 		{"client_connections", &l.ClientConnections, t.Clients}, {"client_calls", &l.ClientCalls, t.ClientCalls},
-		{"client_bytes", &l.ClientBytes, t.ClientBytes},
+		{"client_bytes", &l.ClientBytes, defaultClientBytes},
 	}
 }
 
@@ -97,7 +100,7 @@ func (l Limits) transport() transport.Limits {
 	files := descriptors.Current()
 	return transport.Limits{Members: min(transport.DefaultLimits.Members, files.FromMembers),
 		Silent: files.Unidentified, SilentFrom: l.PendingPerAddress,
-		Clients: l.ClientConnections, ClientCalls: l.ClientCalls, ClientBytes: l.ClientBytes}
+		Clients: l.ClientConnections, ClientCalls: l.ClientCalls}
 }
 
 // byName returns the limits under their names in config.hcl.

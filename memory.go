@@ -3,32 +3,104 @@ package chainmail
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/budget"
 	"chainmail/internal/descriptors"
 	"chainmail/internal/watchdog"
 )
 
-// Caches and queues take fixed parts of the memory above baseMemory. The rest is for handlers, and
-// for the headroom of the garbage collector.
 const (
-	// baseMemory is what a busy member needs whatever its limit: the runtime, connections, rings and sums.
-	baseMemory        = 48 << 20
-	keyCacheDivisor   = 5
-	blockCacheDivisor = 4
-	queueDivisor      = 16
-	// minQueueBytes fits the largest key in a restore over HTTP.
-	minQueueBytes = 16 << 20
-	// queuedMessageBytes estimates the memory of a queued message without its body.
-	queuedMessageBytes = 1 << 10
-	// A member accepts one client connection for each memoryPerClient bytes. Its buffers take up to
-	// a quarter of that.
-	memoryPerClient = 1 << 20
+	// baseMemory is what a busy member needs whatever its limit: the runtime, rings and sums, the
+	// buffers of compactions, and headroom for the garbage collector. The accounts share the rest.
+	baseMemory = 80 << 20
 	// minMemory is the smallest Limits.Memory. An idle member needs about a quarter of it.
 	minMemory = 64 << 20
 	// assumedMemory takes the place of the spare memory if there is no limit.
 	assumedMemory = 1 << 30
+	// A member queues one message for each memoryPerMessage spare bytes, but at least minQueued. Without its
+	// body, a message takes a sixteenth of that.
+	memoryPerMessage = 16 << 10
+	minQueued        = 16 << 10
+	// A member accepts one client connection for each memoryPerClient bytes.
+	memoryPerClient = 1 << 20
 )
+
+// share is the part of the spare memory that one account gets.
+type share struct {
+	name    string // in metrics
+	account *budget.Account
+	percent int
+	// maxBytes caps the account, and is its limit if the memory has none. With 0, the percentage applies in any case.
+	maxBytes int
+}
+
+// Besides the shares, poolPercent is lent to the accounts that serve bursts. The rest is for the buffers of
+// connections, which their number bounds.
+const poolPercent = 9
+
+// shares is the memory budget of a member with the limits l. The accounts in borrowing also use the pool.
+func shares(b *budget.Budget, l Limits) (fixed, borrowing []share) {
+	fixed = []share{
+		{"key_cache", &b.KeyCache, 20, 0},
+		{"block_cache", &b.BlockCache, 25, 0},
+		{"mailboxes", &b.Mailboxes, 6, l.QueuedBytes},
+		{"large_states", &b.LargeStates, 4, 0},
+		{"listings", &b.Listings, 3, l.QueuedBytes},
+		{"changes", &b.Changes, 2, 32 << 20},
+		{"loads", &b.Loads, 2, 64 << 20},
+		// Strangers can fill these two.
+		{"http_headers", &budget.HTTPHeaders, 1, budget.MaxHTTPHeaders},
+		{"application_requests", &budget.ApplicationRequests, 1, budget.MaxApplicationRequests},
+	}
+	borrowing = []share{
+		{"replication", &b.Replication, 3, 256 << 20},
+		{"writes", &b.Writes, 2, 64 << 20},
+		{"inbox", &b.Inbox, 1, 256 << 20},
+		{"outcomes", &b.Outcomes, 1, l.QueuedBytes/4 + 1},
+		{"client_requests", &b.ClientRequests, 1, 2 * l.ClientBytes}, // one connection gets half of an account
+		{"client_answers", &b.ClientAnswers, 1, 2 * l.ClientBytes},
+		{"http_requests", &b.HTTPRequests, 1, l.QueuedBytes},
+		{"http_answers", &budget.HTTPAnswers, 1, budget.MaxHTTPAnswers},
+		{"http_watchers", &b.HTTPWatchers, 1, l.QueuedBytes},
+	}
+	return fixed, borrowing
+}
+
+// spareMemory returns the bytes that the accounts share, under a limit in bytes or 0 for none.
+func spareMemory(limit int64) int {
+	if limit <= 0 {
+		return assumedMemory
+	}
+	return int(max(limit-baseMemory, limit/2))
+}
+
+// setBudget gives the accounts of b their limits. memory is the limit of the process in bytes, or 0 for none.
+// It returns the size of the pool.
+func setBudget(b *budget.Budget, l Limits, memory int64) (poolBytes int) {
+	spare := spareMemory(memory)
+	fixed, borrowing := shares(b, l)
+	for _, s := range slices.Concat(fixed, borrowing) {
+		bytes := spare / 100 * s.percent
+		if s.account == &b.Mailboxes { // unlike the others, it refuses a message above its limit
+			bytes = max(bytes, protocol.MaxMessageBytes)
+		}
+		if s.maxBytes > 0 && (memory == 0 || bytes > s.maxBytes) {
+			bytes = s.maxBytes
+		}
+		if s.account != &b.BlockCache || b.BlockCache.Used() == 0 { // Pebble cannot resize it
+			s.account.SetLimit(bytes)
+		}
+	}
+	maxBytes := map[*budget.Account]int{}
+	for _, s := range borrowing {
+		maxBytes[s.account] = s.maxBytes
+	}
+	poolBytes = spare / 100 * poolPercent
+	budget.Lend(poolBytes, maxBytes)
+	return poolBytes
+}
 
 // adoptLimits completes l, lowers it to what the memory and the limit on open files allow, and makes it
 // the member's limits. It returns the result, which the caller must pass to the open components.
@@ -45,27 +117,34 @@ func (n *parts) adoptLimits(l Limits) Limits {
 			"limit", descriptors.Limit(), "client_connections", share)
 		l.ClientConnections = share
 	}
+	b := &n.caller.Budget
+	poolBytes := setBudget(b, l, n.memoryLimit(l))
 	if n.memoryLimit(l) > 0 {
-		queueBytes := int(max(n.spareMemory(l)/queueDivisor, minQueueBytes))
-		l.Queued = min(l.Queued, queueBytes/queuedMessageBytes)
-		l.QueuedBytes = min(l.QueuedBytes, queueBytes)
-		l.ClientBytes = min(l.ClientBytes, queueBytes)
+		l.QueuedBytes = b.Mailboxes.Limit()
+		l.Queued = min(l.Queued, max(spareMemory(n.memoryLimit(l))/memoryPerMessage, minQueued))
+		l.ClientBytes = min(l.ClientBytes, (b.ClientAnswers.Share()+poolBytes)/2)
 		l.ClientConnections = min(l.ClientConnections, int(max(n.memoryLimit(l), minMemory)/memoryPerClient))
 		n.log.Info("memory is limited", "limit", n.memoryLimit(l), "queued_messages", l.Queued,
 			"queued_bytes", l.QueuedBytes, "client_bytes", l.ClientBytes, "client_connections", l.ClientConnections)
 	}
 	n.limits.Store(&l)
 	n.caller.SetLimits(l.core().WithDefaults())
-	n.changes.SetMaxBytes(max(l.QueuedBytes, minQueueBytes) / 2)
 	return l
 }
 
-// blockCacheBytes returns the memory of Pebble. It is fixed when the member starts.
-func (n *parts) blockCacheBytes() int64 { return n.spareMemory(n.cfg.Limits) / blockCacheDivisor }
+// accounts returns the accounts of the member's budget by their names.
+func (n *parts) accounts() map[string]*budget.Account {
+	all := map[string]*budget.Account{}
+	fixed, borrowing := shares(&n.caller.Budget, Limits{})
+	for _, s := range slices.Concat(fixed, borrowing) {
+		all[s.name] = s.account
+	}
+	return all
+}
 
 // checkNewMemory returns an error if a running member cannot keep to a limit.
 func (n *parts) checkNewMemory(bytes int64) error {
-	if lowest := 2 * n.blockCacheBytes(); n.cfg.Store == StorePebble && bytes > 0 && bytes < lowest {
+	if lowest := 2 * int64(n.caller.Budget.BlockCache.Used()); bytes > 0 && bytes < lowest {
 		return fmt.Errorf("member %s cannot shrink its block cache; restart it to lower limits.memory below %dMiB",
 			n.id, lowest>>20)
 	}
@@ -81,18 +160,10 @@ func (n *parts) memoryLimit(l Limits) int64 {
 	return cmp.Or(l.Memory, watchdog.ProgramLimit())
 }
 
-// spareMemory returns the bytes from which caches and queues are sized.
-func (n *parts) spareMemory(l Limits) int64 {
-	limit := n.memoryLimit(l)
-	if limit <= 0 {
-		return assumedMemory
-	}
-	return max(limit-baseMemory, limit/2)
-}
-
 // coreLimits returns the limits of the engine's cores, including the size of their key cache.
 func (n *parts) coreLimits(l Limits) protocol.Limits {
 	core := l.core()
-	core.CacheBytes = int(n.spareMemory(l)/keyCacheDivisor) + 1
+	core.CacheBytes = n.caller.Budget.KeyCache.Limit()
+	core.LargeBytes = n.caller.Budget.LargeStates.Limit()
 	return core
 }

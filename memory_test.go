@@ -27,7 +27,7 @@ func TestMemoryLimitSizesTheMember(t *testing.T) {
 		t.Errorf("got %v for a limit that the block cache would fill, want the advice to restart", err)
 	}
 	want := chainmail.DefaultLimits()
-	want.Memory = 3 * limit
+	want.Memory = 8 * limit
 	if err := n.Admin().SetLimits(want); err != nil || n.Admin().Limits() != want {
 		t.Errorf("got %+v and %v, want %+v", n.Admin().Limits(), err, want)
 	}

@@ -81,6 +81,7 @@ func newParts(id string, cfg Config) *parts {
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.caller = &calls.Caller{Self: id, Closed: n.ctx, Outgoing: cfg.Outgoing, Memory: &watchdog.Saver{Member: id, Logger: n.log}}
 	n.caller.Memory.Source = cfg.Memory
+	n.changes.Account = &n.caller.Budget.Changes
 	n.cfg.Limits = n.adoptLimits(cfg.Limits)
 	return n
 }
@@ -135,7 +136,8 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	n.caller.Router = n.self.Router(n.engine)
 	n.caller.Placements = n.coord
 	n.reporter = status.New(status.Config{ID: n.id, Address: n.self.Address, Began: began, Log: n.coord, Engine: n.engine,
-		Transport: n.transport, Store: n.store, Logger: n.log, Member: n.self, Caller: n.caller, Host: n.host, TLS: n.tls})
+		Transport: n.transport, Store: n.store, Logger: n.log, Member: n.self, Caller: n.caller, Host: n.host, TLS: n.tls,
+		Accounts: n.accounts()})
 	n.scanner = scan.New(scan.Config{ID: n.id, Log: n.coord, Engine: n.engine, Store: n.store, Peers: n.self,
 		Caller: n.caller, Host: n.host})
 	n.reporter.ShowLimits(n.cfg.Limits.byName())
@@ -237,7 +239,7 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 		return err
 	}
 	tc := transport.Config{Listener: l, Dial: n.cfg.Network.Dial, TLS: n.tls, Renew: n.cfg.TLS.MaxConnectionAge, Revoked: n.revoked.Check,
-		ClusterKeys: n.cfg.ClusterKeys, Limits: n.cfg.Limits.transport()}
+		ClusterKeys: n.cfg.ClusterKeys, Limits: n.cfg.Limits.transport(), Budget: &n.caller.Budget}
 	if may := n.cfg.AllowClient; may != nil {
 		tc.AnyClient = func(certificate string, start []byte) bool {
 			token, _, err := calls.CutToken(start)
@@ -302,7 +304,8 @@ func (n *parts) openEngine(start store.Start) (err error) {
 	boot := start.Incarnation + start.Boot
 	ec := engine.Config{
 		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: boot, Start: n.self.StartNumber(),
-			Types: host.CoreTypes(n.host.Types()), Limits: n.coreLimits(n.cfg.Limits), Durable: n.cfg.Store != StoreMemory},
+			Types: host.CoreTypes(n.host.Types()), Limits: n.coreLimits(n.cfg.Limits), Budget: &n.caller.Budget,
+			Durable: n.cfg.Store != StoreMemory},
 		Saved: start.Saved, Store: watchedStore{n.store, n}, Runner: n.host, Cluster: n.self, Watch: &n.watch, Logger: n.log,
 		Clock: n.cfg.Clock, Workers: n.cfg.Workers, Committed: n.changes.Publish,
 	}
@@ -326,12 +329,14 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 	var backend store.Backend = store.NewMemory()
 	switch n.cfg.Store {
 	case StorePebble:
+		cache := &n.caller.Budget.BlockCache
+		cache.Charge(cache.Limit() - cache.Used()) // Pebble fills it, and keeps it
 		if pebble.UsesCHeap {
-			n.caller.Memory.Process.Reserve(n.blockCacheBytes())
+			n.caller.Memory.Process.Reserve(int64(cache.Limit()))
 		}
 		quota, _ := n.cfg.Disk.(pebble.Quota)
 		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id,
-			MemoryBytes: n.blockCacheBytes(), OpenFiles: descriptors.Current().Store, Logger: n.log.Named("store"), Quota: quota})
+			MemoryBytes: int64(cache.Limit()), OpenFiles: descriptors.Current().Store, Logger: n.log.Named("store"), Quota: quota})
 	case StorePostgres:
 		backend, err = store.Postgres.Open(ctx, n.ctx, n.cfg.StoreDSN, owner, n.log)
 	}

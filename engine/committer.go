@@ -42,6 +42,12 @@ type write struct {
 }
 
 const (
+	// maxEffects and the account Writes limit the backlog. Beyond them, the workers block. Otherwise a
+	// member whose disk is slower than those of the other replicas would run out of memory.
+	maxEffects = 65536
+	// writeCopies is how often the pages of a batch are in memory while it is written: for the next
+	// batch, as records, in the backend, and in its WAL.
+	writeCopies = 4
 	// maxWrites is the number of batches in progress: one that is being synced, and the next.
 	maxWrites = 2
 	// minOverlapPuts is the size from which a batch begins during the previous sync. Applying it then takes
@@ -65,7 +71,7 @@ func (c *committer) init(e *Engine) {
 // durable is a batch of records to write, with the effects that must wait until they are durable.
 type durable struct {
 	puts       []protocol.Put
-	size       int // bytes of their pages
+	size       int // bytes of the pages in puts and messages
 	messages   []protocol.Message
 	memberWide []core.Effect // placements and reports, which concern all shards
 }
@@ -81,6 +87,7 @@ func (d *durable) add(x core.Effect) {
 	switch x := x.(type) {
 	case *core.Send:
 		d.messages = append(d.messages, x.Msg)
+		d.size += loadOfMessage(x.Msg.Body).bytes[forPages]
 	case *core.Persist:
 		d.puts = append(d.puts, x.Puts...)
 		for i := range x.Puts {
@@ -114,8 +121,8 @@ func (d *durable) reset() {
 	*d = durable{puts: d.puts[:0], messages: d.messages[:0]}
 }
 
-// behind reports whether too many effects or bytes are waiting to be written (maxEffects,
-// maxBytes), so that the workers should not add more.
+// behind reports whether too many effects or bytes are waiting to be written, so that the workers
+// should not add more.
 func (c *committer) behind() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -123,12 +130,18 @@ func (c *committer) behind() bool {
 }
 
 // full reports whether the backlog of unwritten effects exceeds its limits. The caller holds mu.
-func (c *committer) full() bool { return c.wait.len() > maxEffects || c.wait.size > maxBytes }
+func (c *committer) full() bool { return c.wait.len() > maxEffects || c.isTooLarge(c.wait.size) }
+
+// isTooLarge reports whether a batch with pages of the given size takes all memory for writes.
+func (c *committer) isTooLarge(size int) bool {
+	writes := &c.e.cfg.Core.Budget.Writes
+	return size*writeCopies > writes.Share() && size*writeCopies > writes.Limit() // the first is cheaper
+}
 
 // mayDefer reports whether a worker may keep its records until its next tick. With a store in
 // memory no reply waits for a write, so larger batches cost nothing.
 func (c *committer) mayDefer(d *durable) bool {
-	return !c.e.cfg.Core.Durable && d.len() < maxReusedEffects/2 && d.size < maxBytes/protocol.Shards
+	return !c.e.cfg.Core.Durable && d.len() < maxReusedEffects/2 && !c.isTooLarge(d.size*protocol.Shards)
 }
 
 // awaitCapacity blocks until the backlog is within its limits.
@@ -144,6 +157,7 @@ func (c *committer) awaitCapacity() {
 func (c *committer) take(d *durable) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.e.cfg.Core.Budget.Writes.Charge(d.size * writeCopies)
 	c.wait.takeFrom(d)
 	if c.mayBegin() {
 		syncx.Signal(c.wake)
@@ -174,6 +188,7 @@ func (c *committer) next() *write {
 
 // release makes room for the next write, after w has finished.
 func (c *committer) release(w *write) {
+	c.e.cfg.Core.Budget.Writes.Release(w.size * writeCopies)
 	w.reset()
 	w.finish = nil
 	c.mu.Lock()

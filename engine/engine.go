@@ -15,6 +15,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/budget"
 	"chainmail/internal/watchdog"
 )
 
@@ -80,12 +81,7 @@ type Config struct {
 }
 
 const (
-	tickEvery = 10 * time.Millisecond
-	// maxEffects and maxBytes limit the committer's backlog. Beyond them, the workers block.
-	// Without this backpressure, a member whose disk is slower than those of the other replicas
-	// would run out of memory.
-	maxEffects    = 65536
-	maxBytes      = 16 << 20
+	tickEvery     = 10 * time.Millisecond
 	reportTimeout = 2 * time.Second
 )
 
@@ -160,6 +156,7 @@ func Start(cfg Config) (*Engine, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
+	cfg.Core.Budget = cmp.Or(cfg.Core.Budget, new(budget.Budget))
 	e := &Engine{cfg: cfg, log: cfg.Logger.Named("engine"), failed: make(chan struct{})}
 	e.start = e.clock()
 	e.ctx, e.stop = context.WithCancel(context.Background())

@@ -6,6 +6,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/budget"
 	"chainmail/internal/syncx"
 )
 
@@ -25,7 +26,7 @@ func popShard(batch *[]item) (it item, shard int) {
 	first.shards &^= 1 << shard
 	it = *first
 	if it.shards == 0 {
-		*first = item{} // frees its memory, which the inbox no longer counts
+		*first = item{} // frees its memory
 		*batch = (*batch)[1:]
 	}
 	return it, shard
@@ -37,16 +38,15 @@ func popShard(batch *[]item) (it item, shard int) {
 // sender can fill the queue and lock the others out.
 const (
 	maxQueue = 128 << 10
-	// The pages and callers' messages may be as large as the key cache, within these bounds.
-	minData = 32 << 20
-	maxData = 256 << 20
 	// maxQueuedPulls limits the pulls and fetches of one peer for each shard, because they take a
 	// core much longer than other messages. It is more than a peer has in flight: two pulls and
 	// one fetch for a step, and the same for a refill. The peer repeats those that are refused.
 	maxQueuedPulls = 8
-	// Below fewItems and fewData, per-sender accounting is skipped to save time.
+	// Below fewItems, and while less than half of an account is used, no sender can be refused. So they
+	// are not counted, which saves time.
 	fewItems = 1 << 10
-	fewData  = 4 << 20
+	// smallMessageBytes is a payload that takes no more memory than the rest of its message.
+	smallMessageBytes = 256
 )
 
 // inbox is a worker's input queue. put always succeeds. It is for the member's own inputs, which
@@ -56,24 +56,44 @@ const (
 type inbox struct {
 	wake chan struct{} // capacity 1: the loop has something to do
 
-	mu        sync.Mutex
-	items     []item
-	spare     []item
-	messages  int // messages in items; one item may hold several
-	data      int // bytes in items
-	dataLimit int
-	counted   int             // items[:counted] are accounted for in from
-	from      map[string]load // by sender; "" is this member itself
-	pulls     int             // maximum number of queued pulls and fetches per sender
-	workers   int             // number of workers that the limits are divided among
+	taken [inputKinds]int // bytes in the items that were last taken; guarded by worker.lock
+
+	mu       sync.Mutex
+	items    []item
+	spare    []item
+	messages int             // messages in items; one item may hold several
+	bytes    [inputKinds]int // in items, for each of accounts
+	accounts [inputKinds]*budget.Account
+	counted  int             // items[:counted] are accounted for in from
+	from     map[string]load // by sender; "" is this member itself
+	pulls    int             // maximum number of queued pulls and fetches per sender
+	workers  int             // number of workers that the limits are divided among
 }
 
 // load counts the messages, bytes and pulls that one sender has in a worker's queue, so that no
 // sender can fill it.
-type load struct{ messages, data, pulls int }
+type load struct {
+	messages, pulls int
+	bytes           [inputKinds]int // like inbox.bytes
+}
 
-func (q *inbox) init(workers, cacheBytes int) {
-	q.dataLimit = min(max(cacheBytes, minData), maxData) / workers
+// Each kind of input has its own account, so that callers cannot starve replication.
+const (
+	forCalls = iota
+	forPages // from other members
+	forLoads // from the store
+	inputKinds
+)
+
+func (l *load) add(o load) {
+	l.messages += o.messages
+	l.pulls += o.pulls
+	l.bytes[forCalls] += o.bytes[forCalls]
+	l.bytes[forPages] += o.bytes[forPages]
+}
+
+func (q *inbox) init(workers int, b *budget.Budget) {
+	q.accounts = [inputKinds]*budget.Account{forCalls: &b.Inbox, forPages: &b.Replication, forLoads: &b.Loads}
 	q.wake = make(chan struct{}, 1)
 	q.from = map[string]load{}
 	q.workers = workers
@@ -85,6 +105,10 @@ func (q *inbox) put(it item) {
 	q.mu.Lock()
 	q.items = append(q.items, it)
 	q.messages += l.messages
+	if n := l.bytes[forLoads]; n > 0 {
+		q.bytes[forLoads] += n
+		q.accounts[forLoads].Charge(n)
+	}
 	q.mu.Unlock()
 }
 
@@ -92,16 +116,28 @@ func (q *inbox) offer(it item) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	sender, l := loadOf(it.in)
-	if l.pulls > 0 || q.messages >= fewItems || q.data >= fewData {
+	kind := forCalls
+	if l.bytes[forPages] > 0 { // the messages of a frame have the same lane, so only one kind has bytes
+		kind = forPages
+	}
+	account := q.accounts[kind]
+	var has load
+	if l.pulls > 0 || q.messages >= fewItems || account.Used() >= account.Share()/2 {
 		q.count()
-		has := q.from[sender]
-		if has.messages >= maxQueue/q.workers-q.messages || has.data > q.dataLimit-q.data || l.pulls > 0 && has.pulls >= q.pulls {
-			return false
-		}
+		has = q.from[sender]
+	}
+	if has.messages >= maxQueue/q.workers-q.messages || l.pulls > 0 && has.pulls >= q.pulls {
+		return false
+	}
+	// Small calls and acknowledgements pass even if the account is full. Their number bounds them.
+	if n := l.bytes[kind]; n <= l.messages*smallMessageBytes {
+		account.Charge(n)
+	} else if !account.Reserve(n, has.bytes[kind]) {
+		return false
 	}
 	q.items = append(q.items, it)
 	q.messages += l.messages
-	q.data += l.data
+	q.bytes[kind] += l.bytes[kind]
 	return true
 }
 
@@ -111,7 +147,8 @@ func (q *inbox) count() {
 	for ; q.counted < len(q.items); q.counted++ {
 		sender, l := loadOf(q.items[q.counted].in)
 		has := q.from[sender]
-		q.from[sender] = load{has.messages + l.messages, has.data + l.data, has.pulls + l.pulls}
+		has.add(l)
+		q.from[sender] = has
 	}
 }
 
@@ -120,45 +157,43 @@ func (q *inbox) count() {
 func loadOf(in core.Input) (sender string, l load) {
 	switch in := in.(type) {
 	case *core.Call:
-		return "", load{messages: 1, data: len(in.Body)}
+		return "", load{messages: 1, bytes: [inputKinds]int{forCalls: len(in.Body)}}
+	case *core.Loaded:
+		return "", load{messages: 1, bytes: [inputKinds]int{forLoads: pageData(in.Copy.Pages)}}
 	case *core.Recv:
-		l = load{messages: 1, data: dataOf(in.Msg.Body)}
-		switch in.Msg.Body.(type) {
-		case *protocol.CopyRanges, *protocol.DiffRanges, *protocol.Fetch, *protocol.Compare:
-			l.pulls = 1
-		}
-		return in.Msg.From, l
-	case *core.Group: // never contains pulls, which are sent in frames of their own
+		return in.Msg.From, loadOfMessage(in.Msg.Body)
+	case *core.Group:
 		for i := range in.Msgs {
-			l.data += dataOf(in.Msgs[i].Body)
+			l.add(loadOfMessage(in.Msgs[i].Body))
 		}
-		l.messages = len(in.Msgs)
 		return in.Msgs[0].From, l
 	}
 	return "", load{messages: 1}
 }
 
-// dataOf returns the size of a message's payload in bytes.
-func dataOf(b protocol.Body) int {
+func loadOfMessage(b protocol.Body) load {
+	l := load{messages: 1}
 	switch b := b.(type) {
 	case *protocol.Ask:
-		return len(b.Body)
+		l.bytes[forCalls] = len(b.Body)
 	case *protocol.Answer:
-		return len(b.Result.Body)
+		l.bytes[forCalls] = len(b.Result.Body)
 	case *protocol.Accept:
-		return pageData(b.Pages)
+		l.bytes[forPages] = pageData(b.Pages)
 	case *protocol.Promise:
-		return pageData(b.Pages)
+		l.bytes[forPages] = pageData(b.Pages)
 	case *protocol.RangesCopied:
-		return copyData(b.Entries)
+		l.bytes[forPages] = copyData(b.Entries)
 	case *protocol.KeyPulled:
-		return copyData(b.Entries)
+		l.bytes[forPages] = copyData(b.Entries)
 	case *protocol.Fetched:
-		return copyData(b.Entries)
+		l.bytes[forPages] = copyData(b.Entries)
 	case *protocol.Offer:
-		return copyData(b.Entries)
+		l.bytes[forPages] = copyData(b.Entries)
+	case *protocol.CopyRanges, *protocol.DiffRanges, *protocol.Fetch, *protocol.Compare:
+		l.pulls = 1
 	}
-	return 0
+	return l
 }
 
 func copyData(entries []protocol.SentCopy) (n int) {
@@ -212,10 +247,22 @@ func (q *inbox) swap() []item {
 	q.items = q.spare[:0]
 	q.spare = out
 	q.messages = 0
-	q.data = 0
+	q.releaseTaken()
+	q.taken = q.bytes
+	q.bytes = [inputKinds]int{}
 	if q.counted > 0 {
 		q.counted = 0
 		clear(q.from)
 	}
 	return out
+}
+
+// releaseTaken gives back the memory of the items that were last taken, once they have been handled.
+func (q *inbox) releaseTaken() {
+	for kind, n := range q.taken {
+		if n > 0 { // the workers share the accounts, so each access costs
+			q.accounts[kind].Release(n)
+		}
+	}
+	q.taken = [inputKinds]int{}
 }

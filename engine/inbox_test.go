@@ -6,6 +6,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/budget"
 )
 
 func sent(by string, body protocol.Body) item {
@@ -14,7 +15,10 @@ func sent(by string, body protocol.Body) item {
 
 func newInbox() *inbox {
 	q := &inbox{}
-	q.init(1, maxData)
+	b := new(budget.Budget)
+	b.Inbox.SetLimit(maxData)
+	b.Replication.SetLimit(maxData)
+	q.init(1, b)
 	return q
 }
 
@@ -41,7 +45,7 @@ func TestNobodyFillsTheQueue(t *testing.T) {
 		first   int // how many of them one member may have in the queue
 	}{
 		"small messages": {small, maxQueue / 2},
-		"large messages": {large, maxData>>20/2 + 1},
+		"large messages": {large, maxData >> 20 / 2},
 		"messages that came together": {func(by string) item {
 			return item{in: &core.Group{Msgs: slices.Repeat([]protocol.Message{{From: by, Body: &protocol.Accepted{}}}, 64)}}
 		}, maxQueue / 2 / 64},
@@ -58,6 +62,7 @@ func TestNobodyFillsTheQueue(t *testing.T) {
 				t.Error("there is no room for others")
 			}
 			q.take()
+			q.releaseTaken()
 			if n := flood(t, q, c.message("a")); n != c.first {
 				t.Errorf("%d messages are taken after the queue was emptied, want %d", n, c.first)
 			}
@@ -69,7 +74,7 @@ func TestNobodyFillsTheQueue(t *testing.T) {
 func TestCallersFillHalfTheQueue(t *testing.T) {
 	q := newInbox()
 	large := protocol.Request{Body: make([]byte, 1<<20)}
-	if n, want := flood(t, q, item{in: &core.Call{Request: large}}), maxData>>20/2+1; n != want {
+	if n, want := flood(t, q, item{in: &core.Call{Request: large}}), maxData>>20/2; n != want {
 		t.Errorf("%d large calls are taken, want %d", n, want)
 	}
 	if !q.offer(sent("a", &protocol.Ask{Request: large})) {
@@ -90,3 +95,5 @@ func TestPullsOfOneMember(t *testing.T) {
 		}
 	}
 }
+
+const maxData = 256 << 20

@@ -3,9 +3,12 @@ package engine
 import (
 	"context"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/syncx"
 )
 
 // loaders is the number of concurrent reads for cache misses. A disk needs several to reach its rate.
@@ -18,6 +21,9 @@ type loader struct {
 	mu       sync.Mutex
 	notEmpty sync.Cond
 	keys     []protocol.Key
+
+	// expectedBytes stands for the size of a copy until it has been read. It is the size of the largest recent one.
+	expectedBytes atomic.Int64
 }
 
 func (l *loader) start(e *Engine) {
@@ -33,11 +39,25 @@ func (l *loader) start(e *Engine) {
 	for range loaders {
 		e.wg.Go(func() {
 			for k, ok := l.next(e.ctx); ok; k, ok = l.next(e.ctx) {
-				stored, err := e.cfg.Store.Get(k)
-				e.give(&core.Loaded{Copy: stored, Err: err})
+				l.load(e, k)
 			}
 		})
 	}
+}
+
+// load reads a copy and passes it to its core. It first waits until there is memory for it, because a core
+// that waits for the disk takes no copies, and a thousand requests for large keys may have asked for theirs.
+func (l *loader) load(e *Engine, k protocol.Key) {
+	account, expected := &e.cfg.Core.Budget.Loads, int(l.expectedBytes.Load())
+	for !account.Reserve(expected, 0) {
+		if !syncx.Sleep(e.ctx, time.Millisecond) {
+			return
+		}
+	}
+	defer account.Release(expected) // the inbox charges the real size
+	stored, err := e.cfg.Store.Get(k)
+	l.expectedBytes.Store(max(int64(pageData(stored.Pages)), l.expectedBytes.Load()*63/64))
+	e.give(&core.Loaded{Copy: stored, Err: err})
 }
 
 func (l *loader) add(k protocol.Key) {

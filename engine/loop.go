@@ -126,6 +126,7 @@ func (w *worker) work(batch []item) {
 	w.batch = batch
 	w.effects = 0
 	w.finish()
+	w.in.releaseTaken()
 }
 
 // finish steps the cores and carries out their effects until the current batch of inputs
@@ -160,6 +161,9 @@ func (w *worker) finish() {
 			w.effects = w.outDone - len(w.out)
 		case len(w.batch) > 0 && w.effects >= maxEffectsPerTurn && !w.alone:
 			w.beginTransfers()
+		case len(w.batch) > 0 && w.commits.isTooLarge(w.durable.size) && !w.alone:
+			w.sends.flush(nothingFollows) // they need not wait for the disk
+			w.commit()
 		case len(w.batch) > 0:
 			it, shard := popShard(&w.batch)
 			if it.do != nil {

@@ -214,6 +214,8 @@ func TestStoreIsBehindByBytes(t *testing.T) {
 			e.workers[0].durable.add(&core.Persist{Puts: []protocol.Put{{Pages: []protocol.Page{{Data: make([]byte, size)}}}}})
 			e.commits.take(&e.workers[0].durable)
 		}
+		const maxBytes = 16 << 20
+		e.cfg.Core.Budget.Writes.SetLimit(maxBytes * writeCopies)
 		queue(0)
 		synctest.Wait() // the committer is writing now, and takes no more
 		for size := 0; size < 2*maxBytes; size += 4 << 20 {

@@ -46,7 +46,8 @@ func (o *outbox) add(m *protocol.Message) {
 	}
 	kind := m.Body.Kind()
 	p := o.batchFor(m.To, wire.LaneOf(kind))
-	size := dataOf(m.Body)
+	bytes := loadOfMessage(m.Body).bytes
+	size := bytes[forCalls] + bytes[forPages]
 	together := wire.Together(kind)
 	if n := len(p.messages); n > 0 && (!together || p.size+size > maxBatchBytes || p.messages[0].Version != m.Version) {
 		o.send(p, moreFollows)

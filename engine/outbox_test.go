@@ -33,7 +33,7 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 			}
 			next[lane]++
 			sent++
-			size += dataOf(m.Body)
+			size += loadOfMessage(m.Body).bytes[forCalls]
 			if len(ms) > 1 && !wire.Together(m.Body.Kind()) || m.To != ms[0].To || m.Version != ms[0].Version || m.Sent != ms[0].Sent {
 				t.Fatalf("%+v is sent together with %+v", m, ms[0])
 			}

@@ -6,6 +6,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/budget"
 	"chainmail/internal/view"
 )
 
@@ -39,8 +40,8 @@ const (
 	maxEffectsPerTurn = 256
 )
 
-func (t *transfers) init(workers, cacheBytes int) {
-	t.inbox.init(workers, cacheBytes)
+func (t *transfers) init(workers int, b *budget.Budget) {
+	t.inbox.init(workers, b)
 	t.timer = time.NewTimer(0)
 }
 

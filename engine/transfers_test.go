@@ -12,6 +12,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
+	"chainmail/internal/budget"
 	"chainmail/internal/test/testenv"
 	"chainmail/internal/view"
 )
@@ -73,6 +74,7 @@ func callersGoBefore(t *testing.T, body func() protocol.Body) {
 // end. Each of their shards gets its turn for background work.
 func TestAllWorkersNoticeCallers(t *testing.T) {
 	e := &Engine{cores: core.NewShards(core.Config{}, protocol.Shards, 0, newMemory(0), protocol.Saved{})}
+	e.cfg.Core.Budget = new(budget.Budget)
 	e.start = time.Now()
 	serving, other := newWorker(e, 0, 2), newWorker(e, 1, 2)
 	queue := &other.transfers

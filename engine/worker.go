@@ -53,9 +53,8 @@ func newWorker(e *Engine, i, n int) *worker {
 	w.sends.e = e
 	w.calls.open = map[uint64]openCall{}
 	w.calls.byKey = map[protocol.Key]int32{}
-	cacheBytes := e.cfg.Core.Limits.WithDefaults().CacheBytes
-	w.in.init(n, cacheBytes)
-	w.transfers.init(n, cacheBytes)
+	w.in.init(n, e.cfg.Core.Budget)
+	w.transfers.init(n, e.cfg.Core.Budget)
 	w.transfers.hasTwoShares = e.cfg.Workers == 0 && n == 1 && runtime.GOMAXPROCS(0) > 1
 	return w
 }

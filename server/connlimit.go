@@ -3,6 +3,9 @@ package server
 import (
 	"context"
 	"crypto/tls"
+	"errors"
+	"fmt"
+	"math"
 	"net"
 	"net/http"
 	"net/netip"
@@ -11,6 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"chainmail/internal/budget"
 	"chainmail/internal/logging"
 	"chainmail/transport"
 )
@@ -66,10 +70,49 @@ type limitedConn struct {
 	limiter *connLimiter
 	from    netip.Prefix // invalid for a loopback address
 
+	// headerBytes is what was read since the last request or the TLS handshake, or negative while a request is held.
+	headerBytes atomic.Int64
+
 	// Guarded by limiter.mu.
 	counts *connCounts // of from
 	state  connState
 	since  uint64 // limiter.changes when it entered state
+}
+
+const (
+	// net/http holds a header of empty fields at headerBlowUp times its size. So a connection that waits for
+	// the rest of a header with more than smallHeaderBytes needs memory of the budget.
+	headerBlowUp     = 20
+	smallHeaderBytes = 2 << 10
+	// maxHeaderFields bounds the memory of a complete header, which a request may hold for minutes.
+	maxHeaderFields = 100
+)
+
+var errHeaderMemory = errors.New("too many connections are sending long headers")
+
+func (c *limitedConn) Read(b []byte) (int, error) {
+	if before := int(c.headerBytes.Load()); before > smallHeaderBytes {
+		if !budget.HTTPHeaders.Reserve(headerBlowUp*before, 0) {
+			c.limiter.countRefusal(errHeaderMemory.Error(), c)
+			return 0, errHeaderMemory
+		}
+		defer budget.HTTPHeaders.Release(headerBlowUp * before)
+	}
+	n, err := c.Conn.Read(b)
+	c.headerBytes.Add(int64(n))
+	return n, err
+}
+
+// limitHeaderFields refuses the requests with more than maxHeaderFields, and passes the others to h.
+func limitHeaderFields(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if len(r.Header) > maxHeaderFields {
+			w.Header().Set("Connection", "close")
+			http.Error(w, fmt.Sprintf("the header has more than %d fields", maxHeaderFields), http.StatusRequestHeaderFieldsTooLarge)
+			return
+		}
+		h.ServeHTTP(w, r)
+	})
 }
 
 func (c *limitedConn) Close() error {
@@ -148,6 +191,9 @@ func beneathTLS(conn net.Conn) *limitedConn {
 // trackState is the http.Server.ConnState hook.
 func (l *connLimiter) trackState(conn net.Conn, s http.ConnState) {
 	c := beneathTLS(conn)
+	if s == http.StateIdle {
+		c.headerBytes.Store(0)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -168,6 +214,7 @@ func (l *connLimiter) hold(r *http.Request) bool {
 	isHeld := !isFull && !isAddressFull
 	if isHeld {
 		l.setState(c, connHeld)
+		c.headerBytes.Store(math.MinInt64)
 	}
 	l.mu.Unlock()
 	if !isHeld {

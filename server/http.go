@@ -39,15 +39,14 @@ type httpServer struct {
 
 // newHTTPServer returns a server for h, which calls callers.hold for the requests that it protects.
 func (a *agent) newHTTPServer(h http.Handler, callers *connLimiter) *httpServer {
-	return &httpServer{callers: callers, Server: &http.Server{Handler: h,
+	return &httpServer{callers: callers, Server: &http.Server{Handler: limitHeaderFields(h),
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: responseTimeout,
 		MaxHeaderBytes: maxHeaderBytes, ConnState: callers.trackState, ConnContext: withConn,
 		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}}
 }
 
-// A server accepts one connection for each memoryPerConnection bytes of limits.memory. A
-// connection takes up to half of that. The worst case is a header of thousands of empty fields,
-// which net/http holds at twenty times their size.
+// A server accepts one connection for each memoryPerConnection bytes of limits.memory. Outside the
+// budget, a connection takes up to an eighth of that.
 const memoryPerConnection = 512 << 10
 
 // affordableConnections lowers limits.http_connections to what the file descriptors and limits.memory
@@ -161,8 +160,14 @@ func listenTLS(l net.Listener, c *pki.Set, tokens bool) net.Listener {
 	if tokens {
 		auth = tls.VerifyClientCertIfGiven
 	}
-	return tls.NewListener(l, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		return &tls.Config{MinVersion: tls.VersionTLS13, ClientAuth: auth, ClientCAs: c.Roots(),
+	return tls.NewListener(l, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		handshakeEnds := func(tls.ConnectionState) error { // its bytes are no header
+			if limited, ok := hello.Conn.(*limitedConn); ok {
+				limited.headerBytes.Store(0)
+			}
+			return nil
+		}
+		return &tls.Config{MinVersion: tls.VersionTLS13, ClientAuth: auth, ClientCAs: c.Roots(), VerifyConnection: handshakeEnds,
 			SessionTicketsDisabled: true, NextProtos: []string{"http/1.1"}, Certificates: []tls.Certificate{*c.Certificate()}}, nil
 	}})
 }

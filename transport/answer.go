@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/internal/budget"
 	"chainmail/internal/syncx"
 )
 
@@ -47,12 +48,12 @@ func parseFailure(b []byte) error {
 
 // controlServer serves the requests on one inbound connection from a member or a client.
 type controlServer struct {
-	t          *Transport
-	conn       net.Conn
-	raw        net.Conn // closed after a failed write, because half a frame may have been sent
-	peer       Peer
-	capacity   func() (requests, bytes int) // limits on the number and total size of concurrent requests
-	maxPayload int                          // maximum payload size of a request or response
+	t           *Transport
+	conn        net.Conn
+	raw         net.Conn // closed after a failed write, because half a frame may have been sent
+	peer        Peer
+	maxRequests func() int // in progress at the same time
+	maxPayload  int        // maximum payload size of a request or response
 	Service
 	checkLarge func(frame) error  // authenticates the first chunk of a large frame; nil if not needed
 	admit      func([]byte) error // takes a client slot once a request authenticates; nil if not needed
@@ -65,10 +66,10 @@ type controlServer struct {
 
 	mu      sync.Mutex
 	running map[uint64]*inboundRequest // requests in progress, by correlation ID
-	bytes   byteBudget                 // total size of the requests in running, and of a large one that is being read
+	bytes   budget.Holder              // total size of the requests in running, and of a large one that is being read
 	usedAt  time.Time                  // when the last request other than a poll was answered
 	watches int                        // number of watch requests in running
-	unsent  byteBudget                 // total size of the large answers that are not sent yet
+	unsent  budget.Holder              // total size of the large answers that are not sent yet
 	ready   []*inboundRequest          // requests in running whose answers wait to be sent
 	wake    chan struct{}              // capacity 1; signals answerLoop that answers are ready; nil for a member
 }
@@ -89,7 +90,10 @@ func (r *inboundRequest) keepsConnBusy() bool { return !r.isPoll }
 func (t *Transport) serveControl(conn, raw net.Conn, peer Peer) {
 	s := &controlServer{t: t, conn: conn, raw: raw, peer: peer, maxPayload: maxControl, code: t.cfg.Handler.ErrorCode}
 	s.running = map[uint64]*inboundRequest{}
-	s.capacity = func() (int, int) { return maxServed, maxServed * maxControl }
+	s.maxRequests = func() int { return maxServed }
+	unlimited := new(budget.Account) // the number and the size of its frames bound a member
+	s.bytes.Account = unlimited
+	s.unsent.Account = unlimited
 	s.Service = memberService{t.cfg.Handler, peer}
 	s.serve()
 }
@@ -143,11 +147,8 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 		Service: t.cfg.Clients(client, certificate),
 		wake:    make(chan struct{}, 1),
 		running: map[uint64]*inboundRequest{}, usedAt: time.Now(),
-		bytes: byteBudget{shared: &t.clientRequestBytes}, unsent: byteBudget{shared: &t.clientAnswerBytes},
-	}
-	s.capacity = func() (int, int) {
-		l := t.conns.limits.Load()
-		return l.ClientCalls, l.ClientBytes
+		bytes: budget.Holder{Account: &t.cfg.Budget.ClientRequests}, unsent: budget.Holder{Account: &t.cfg.Budget.ClientAnswers},
+		maxRequests: func() int { return t.conns.limits.Load().ClientCalls },
 	}
 	t.conns.setServer(raw, s)
 	if t.cfg.AnyClient != nil {
@@ -194,9 +195,11 @@ func (s *controlServer) serve() {
 	ctx, done := context.WithCancel(s.t.ctx)
 	defer done()
 	s.writeLock = make(chan struct{}, 1)
-	fr := newFrameReader(s.conn, s.maxPayload)
-	if !s.isMember() {
-		fr.large = s
+	var fr *frameReader
+	if s.isMember() {
+		fr = newFrameReader(s.conn, s.maxPayload)
+	} else {
+		fr = newClientFrameReader(s.conn, s)
 		// Only clients have non-blocking requests. These have no goroutine that sends their
 		// answer, and no context that ends with the connection.
 		s.t.wg.Go(func() { s.answerLoop(ctx) })
@@ -390,12 +393,12 @@ func (s *controlServer) sendReady() {
 // sendAnswers sends encoded answers, and then releases their bytes in s.unsent.
 func (s *controlServer) sendAnswers(frames []byte, reserved int) {
 	if reserved > 0 && !s.isMember() {
-		defer s.closeIfStalled(&s.t.clientAnswerBytes, reserved).Stop()
+		defer s.closeIfStalled(&s.t.cfg.Budget.ClientAnswers, reserved).Stop()
 	}
 	s.send(frames)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unsent.release(reserved)
+	s.unsent.Release(reserved)
 }
 
 func withTimeout(ctx context.Context, left time.Duration) (context.Context, context.CancelFunc) {
@@ -417,7 +420,7 @@ const maxMemberWatches = 1 << 16
 // would exceed a limit, and ErrFrame if the correlation ID is in use.
 func (s *controlServer) addRunning(r *inboundRequest) error {
 	id := r.answer.correlation
-	maxCount, _ := s.capacity()
+	maxCount := s.maxRequests()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.chargeRequest(id, r.size); err != nil {
@@ -433,7 +436,7 @@ func (s *controlServer) addRunning(r *inboundRequest) error {
 		}
 	}
 	if count >= maxCount {
-		s.bytes.release(r.size)
+		s.bytes.Release(r.size)
 		return fmt.Errorf("%d requests of %s are being answered already; at most %d are allowed: %w",
 			count, s.peer.Member, maxCount, ErrBusy)
 	}
@@ -490,8 +493,8 @@ func (s *controlServer) cancel(id uint64) {
 func (s *controlServer) cancelAll() {
 	s.mu.Lock()
 	ids := slices.Collect(maps.Keys(s.running))
-	s.bytes.unshare() // only sending an answer releases its bytes, and none will be sent
-	s.unsent.unshare()
+	s.bytes.Close() // only sending an answer releases its bytes, and none will be sent
+	s.unsent.Close()
 	s.mu.Unlock()
 	for _, id := range ids {
 		s.cancel(id)
@@ -508,7 +511,7 @@ func (s *controlServer) removeRunning(answered []*inboundRequest) (reserved int)
 	}
 	for _, r := range answered {
 		delete(s.running, r.answer.correlation)
-		s.bytes.release(r.size)
+		s.bytes.Release(r.size)
 		reserved += r.reserved
 		if r.watch {
 			s.watches--

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"chainmail/internal/budget"
 	"chainmail/internal/test/testenv"
 )
 
@@ -102,13 +103,22 @@ func TestClientsAreNoMembers(t *testing.T) {
 	}
 }
 
+// clientBudget returns a budget with the given limit for the requests of clients, and for their answers.
+func clientBudget(bytes int) *budget.Budget {
+	b := new(budget.Budget)
+	b.ClientRequests.SetLimit(bytes)
+	b.ClientAnswers.SetLimit(bytes)
+	return b
+}
+
 // TestLimitsOfClients sends more requests, and more bytes, than a member answers at the same time.
 func TestLimitsOfClients(t *testing.T) {
 	n := loopback(t)
 	var entered sync.WaitGroup
 	hold := make(chan struct{})
 	b := n.start("b", &recorder{}, func(_ *member, c *Config) {
-		c.Limits = Limits{ClientCalls: 3, ClientBytes: 10000 + 2*requestOverhead}
+		c.Limits = Limits{ClientCalls: 3}
+		c.Budget = clientBudget(100_000)
 		c.Clients = func(Identity, string) Service {
 			return service{Rest: func(_ context.Context, kind uint8, payload []byte) ([]byte, error) {
 				if kind == 1 {
@@ -137,15 +147,18 @@ func TestLimitsOfClients(t *testing.T) {
 		}
 		entered.Wait()
 	}
-	waiting(6000)
-	if err := ask(2, 4001); !errors.Is(err, busy) {
+	waiting(30_000)
+	if err := ask(2, 30_000); err != nil {
+		t.Errorf("less than half of the budget: %v", err)
+	}
+	eventually(t, "the answered request no longer counts", func() bool { return ask(2, 30_000) == nil })
+	eventually(t, "only one request counts", func() bool { return b.cfg.Budget.ClientRequests.Used() == 30_000+requestOverhead })
+	waiting(30_000)
+	if err := ask(2, 1); !errors.Is(err, busy) {
 		t.Errorf("too many bytes: %v", err)
 	}
-	if err := ask(2, 4000); err != nil {
-		t.Errorf("no more bytes than allowed: %v", err)
-	}
-	eventually(t, "the answered request no longer counts", func() bool { return ask(2, 4000) == nil })
-	waiting(1, 1)
+	b.cfg.Budget.ClientRequests.SetLimit(0)
+	waiting(1)
 	if err := ask(2, 0); !errors.Is(err, busy) {
 		t.Errorf("too many requests: %v", err)
 	}
@@ -414,7 +427,7 @@ func TestAnswersAreLimited(t *testing.T) {
 	const requests, size, fit = 20, 1 << 20, 3
 	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
-		b := n.start("b", &recorder{}, func(_ *member, c *Config) { c.Limits.ClientBytes = fit * size },
+		b := n.start("b", &recorder{}, func(_ *member, c *Config) { c.Budget = clientBudget(2 * fit * size) },
 			calls(func(_ []byte, answer func([]byte, error)) func() { answer(make([]byte, size), nil); return nil }))
 		x := n.visitor("x", nil)
 		x.cfg.Dial = n.dial
@@ -453,7 +466,7 @@ func TestUnfinishedRequestsAreLimited(t *testing.T) {
 	const clients, size, fit = 10, 1 << 20, 4
 	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
-		b := n.start("b", &recorder{}, welcomes, func(_ *member, c *Config) { c.Limits.ClientBytes = fit / 2 * size })
+		b := n.start("b", &recorder{}, welcomes, func(_ *member, c *Config) { c.Budget = clientBudget(fit * size) })
 		x := n.visitor("x", nil)
 		x.cfg.Dial = n.dial
 		whole := appendFrame(nil, frame{kind: 1, typ: request, payload: make([]byte, size-requestOverhead)})
@@ -469,7 +482,7 @@ func TestUnfinishedRequestsAreLimited(t *testing.T) {
 			synctest.Wait()
 			conns = append(conns, conn)
 		}
-		if got := b.clientRequestBytes.Load(); got != fit*size {
+		if got := b.cfg.Budget.ClientRequests.Used(); got != fit*size {
 			t.Errorf("got %d bytes of unfinished requests, want %d", got, fit*size)
 		}
 		if _, _, err := x.Request(t.Context(), b.addr, 1, []byte("small")); err != nil {

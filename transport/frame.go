@@ -28,8 +28,10 @@ const (
 const (
 	headerSize = 20
 	// readStep is how many bytes of a payload buffer are allocated ahead of the data. It is also
-	// the size of the read buffer.
-	readStep = 64 << 10
+	// the size of the read buffer for a client, of which a member may have a thousand.
+	readStep = 16 << 10
+	// maxReadBuffer is the size of the read buffer for another member.
+	maxReadBuffer = 64 << 10
 	// writeStep is how many bytes a connection must accept within one writeTimeout.
 	writeStep = 256 << 10
 	// deadlineSlack is how stale the read deadline may get before it is extended. This saves a
@@ -105,8 +107,13 @@ type largeFrameGate interface {
 // get a small buffer, because a member has several to each other member.
 func newFrameReader(conn net.Conn, limit int) *frameReader {
 	const minBufferBytes = 512
-	bufferBytes := min(max(limit/16, minBufferBytes), readStep)
+	bufferBytes := min(max(limit/16, minBufferBytes), maxReadBuffer)
 	return &frameReader{conn: conn, r: bufio.NewReaderSize(conn, bufferBytes), limit: limit}
+}
+
+// newClientFrameReader returns a reader for the requests of a client.
+func newClientFrameReader(conn net.Conn, large largeFrameGate) *frameReader {
+	return &frameReader{conn: conn, r: bufio.NewReaderSize(conn, readStep), limit: maxFrame, large: large}
 }
 
 // fill reads the next len(b) bytes of a frame. Each chunk gets a new read deadline, so that a slow

@@ -21,18 +21,16 @@ type Limits struct {
 
 	Clients     int // connections from all clients together
 	ClientCalls int // concurrent requests per client connection
-	ClientBytes int // total size of those requests, and of their unsent answers; see byteBudget
 }
 
 // DefaultLimits holds the defaults for Limits. A member opens up to seven connections to each
 // peer: two for Raft, one for control, one for each lane and one for heartbeats. So the Members
 // limit is enough for several hundred members. It must not be tight: if heartbeat connections were
-// refused, healthy members would be considered unreachable. ClientBytes fits several messages of
-// the maximum size.
+// refused, healthy members would be considered unreachable.
 var DefaultLimits = Limits{
 	Members: 4096, OneMember: 16,
 	Silent: 64, SilentFrom: 8,
-	Clients: 1024, ClientCalls: 1024, ClientBytes: 64 << 20,
+	Clients: 1024, ClientCalls: 1024,
 }
 
 func (l Limits) withDefaults() Limits {
@@ -44,7 +42,6 @@ func (l Limits) withDefaults() Limits {
 		SilentFrom:  cmp.Or(l.SilentFrom, d.SilentFrom),
 		Clients:     cmp.Or(l.Clients, d.Clients),
 		ClientCalls: cmp.Or(l.ClientCalls, d.ClientCalls),
-		ClientBytes: cmp.Or(l.ClientBytes, d.ClientBytes),
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"chainmail/internal/budget"
 	"chainmail/internal/syncx"
 
 	"github.com/hashicorp/go-hclog"
@@ -132,8 +133,10 @@ type Config struct {
 	// AnyClient, if set, lets clients connect without a certificate, and leaves authentication to
 	// the Service. It reports whether certificate (as for Clients) or start, the first bytes of a
 	// request, authenticates the client. Until it returns true, the connection counts against
-	// Limits.Silent instead of Limits.Clients, and may not send a request of more than 64 KiB.
+	// Limits.Silent instead of Limits.Clients, and may not send a request of more than 16 KiB.
 	AnyClient func(certificate string, start []byte) bool
+	// Budget has the accounts for the requests and answers of clients. If it is nil, they are not limited.
+	Budget *budget.Budget
 	// Watches is the kind of the long polls that this Transport sends, or 0. It does not limit how
 	// many of these are in flight. A member also serves those of other members under a limit of
 	// their own.
@@ -212,8 +215,6 @@ type Transport struct {
 
 	wakeup wakeup
 
-	clientRequestBytes, clientAnswerBytes atomic.Int64 // see byteBudget
-
 	conflicts conflicts
 	refused   atomic.Pointer[error] // see Refused
 
@@ -250,6 +251,7 @@ func New(cfg Config) (*Transport, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
+	cfg.Budget = cmp.Or(cfg.Budget, new(budget.Budget))
 	cfg.Beat = cmp.Or(cfg.Beat, defaultBeat)
 	cfg.Renew = cmp.Or(cfg.Renew, defaultRenew)
 	if cfg.Dial == nil {

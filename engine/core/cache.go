@@ -121,7 +121,7 @@ func (c *cache) setWeight(s *slot, weight int) {
 	if d := weight - s.weight; d != 0 {
 		s.weight = weight
 		c.bytes += d
-		c.env.total.cached.Add(int64(d))
+		c.env.total.KeyCache.Charge(d)
 	}
 }
 
@@ -153,21 +153,10 @@ func (c *cache) noteCold(s *slot) {
 	}
 }
 
-// Copies that are being loaded may take 1/transitDivisor of the cache's budget, or minTransitBytes.
-// So may the states in flight.
-const (
-	transitDivisor  = 4
-	minTransitBytes = 4 << 20
-)
-
-func (c *cache) transitBudget() int64 {
-	return int64(max(c.env.cfg.Limits.CacheBytes/transitDivisor, minTransitBytes))
-}
-
 // mayLoad reports whether there is memory for another Load. Their sizes are not known in advance,
 // and hundreds of large copies would arrive before any could be evicted.
 func (c *cache) mayLoad() bool {
-	return c.env.total.loads.Load()*int64(c.coldBytes) < c.transitBudget()
+	return int(c.env.total.loads.Load())*c.coldBytes < c.env.cfg.Limits.LargeBytes
 }
 
 // evictTransient removes the slots that only background work has used, unless they are pinned by
@@ -188,8 +177,8 @@ func (c *cache) overBudget() bool {
 	if n := c.env.cfg.Sizes.CacheEntries; n > 0 {
 		return c.lru.Len() > n
 	}
-	budget := c.env.cfg.Limits.CacheBytes
-	return c.bytes > c.env.perShard(budget/2) && c.env.total.cached.Load() > int64(budget)
+	limit := c.env.cfg.Limits.CacheBytes
+	return c.bytes > c.env.perShard(limit/2) && c.env.total.KeyCache.Used() > limit
 }
 
 // evictionsPerStep is the maximum number of cache slots that one call of Step tries to evict. A

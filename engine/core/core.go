@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/budget"
 )
 
 // Core is the protocol state machine of one member, for one shard of the keys. Only one goroutine
@@ -36,7 +37,7 @@ func NewShards(cfg Config, shards int, now protocol.Time, storage protocol.Stora
 	cfg.PurgeAfter = cmp.Or(cfg.PurgeAfter, purgeAfter)
 	cfg.SweepEvery = cmp.Or(cfg.SweepEvery, sweepEvery)
 	cores := make([]*Core, shards)
-	common := &total{}
+	common := &total{Budget: cmp.Or(cfg.Budget, new(budget.Budget))}
 	for i := range cores {
 		e := newEnv(cfg, now, portion{shard: i, shards: shards, total: common})
 		cores[i] = newCore(e, newCopies(e, storage, saved.Uptime))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/budget"
 )
 
 // env holds what all components of a Core share: the configuration, the time of the current Step,
@@ -59,6 +60,7 @@ type Config struct {
 	Durable bool
 	Types   map[string]protocol.TypeConfig
 	Limits  protocol.Limits
+	Budget  *budget.Budget // counts what Limits bounds; nil: one that only the Cores see
 	Sizes   Sizes
 	Spans   bool // emit Span effects, for tracing
 	// PurgeAfter is the minimum time for which the tombstone of a deleted key is kept. It must

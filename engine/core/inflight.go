@@ -15,17 +15,17 @@ const (
 	maxCountedAge = 2000 * ms
 )
 
-// inFlight is what one activation adds to total.inFlight.
+// inFlight is what one activation charges to the account LargeStates.
 type inFlight struct {
 	bytes int
 	until protocol.Time // 0 once it no longer counts
 }
 
-func (x inFlight) counted() int64 {
+func (x inFlight) counted() int {
 	if x.until == 0 {
 		return 0
 	}
-	return int64(x.bytes)
+	return x.bytes
 }
 
 // inFlightBytes returns the size of what an activation is opening or committing. An open activation
@@ -53,7 +53,7 @@ func (o *owner) setInFlight(a *activation, bytes int) {
 	if bytes == before.bytes {
 		return
 	}
-	o.env.total.inFlight.Add(int64(bytes) - before.counted())
+	o.env.total.LargeStates.Charge(bytes - before.counted())
 	if bytes == 0 {
 		delete(o.inFlight, a.id)
 	} else {
@@ -65,7 +65,7 @@ func (o *owner) setInFlight(a *activation, bytes int) {
 func (o *owner) ageInFlight() {
 	for id, x := range o.inFlight { // the order does not matter
 		if x.until != 0 && x.until <= o.env.now {
-			o.env.total.inFlight.Add(-x.counted())
+			o.env.total.LargeStates.Release(x.counted())
 			o.inFlight[id] = inFlight{bytes: x.bytes}
 		}
 	}
@@ -74,17 +74,17 @@ func (o *owner) ageInFlight() {
 // mustWaitForMemory reports whether a message would put another large state in flight, although the
 // budget for those is used up.
 func (o *owner) mustWaitForMemory(s *slot, h *queuedMessage) bool {
-	cache := &o.copies.cache
 	bytes := s.summary.Bytes
 	if !s.loaded {
-		bytes = cache.coldBytes
+		bytes = o.copies.cache.coldBytes
 	}
-	if bytes < minCountedBytes || o.env.total.inFlight.Load() < cache.transitBudget() {
+	if bytes < minCountedBytes {
 		return false
 	}
 	if s.act != nil && o.inFlight[s.act.id].bytes > 0 {
 		return false // it only joins a mailbox
 	}
 	// The work in flight may wait for the calls of handlers and of the library.
-	return !h.IsFromActor && (!protocol.IsInternal(h.Method) || protocol.MethodOf(h.Method).IsWatch)
+	mayWait := !h.IsFromActor && (!protocol.IsInternal(h.Method) || protocol.MethodOf(h.Method).IsWatch)
+	return mayWait && !o.env.total.LargeStates.ReserveWithin(0, o.env.cfg.Limits.LargeBytes-1)
 }

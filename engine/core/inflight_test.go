@@ -9,10 +9,11 @@ import (
 
 // Small calls use large states that are not cached, and the replicas do not answer for a while.
 func TestLargeStatesInFlightAreLimited(t *testing.T) {
-	const keys, stateBytes, fit = 12, 1 << 20, minTransitBytes >> 20
+	const keys, stateBytes, fit = 12, 1 << 20, largeBytes >> 20
 	s := newLoadScene(t)
 	a := s.cores["a"]
-	a.env.cfg.Limits.CacheBytes = transitDivisor * minTransitBytes
+	a.env.cfg.Limits.LargeBytes = largeBytes
+	a.env.cfg.Limits.CacheBytes = 4 * largeBytes
 	s.outcome = func(e *protocol.Execute, x *protocol.Executed) {
 		x.Changes = []protocol.Change{{Name: "p"}}
 		if e.Method == "large" {
@@ -48,7 +49,9 @@ func TestLargeStatesInFlightAreLimited(t *testing.T) {
 		}
 	}
 	s.run(6000*ms, map[protocol.Time]*protocol.Placement{0: s.stable})
-	if got, left := s.count(protocol.CodeOK), a.env.total.inFlight.Load(); got != int(s.made) || left != 0 {
+	if got, left := s.count(protocol.CodeOK), a.env.total.LargeStates.Used(); got != int(s.made) || left != 0 {
 		t.Errorf("got %d successes and %d bytes in flight, want %d and 0", got, left, s.made)
 	}
 }
+
+const largeBytes = 4 << 20

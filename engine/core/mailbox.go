@@ -192,7 +192,7 @@ func (h *queuedMessage) extraBytes() int {
 func (m *mailboxes) exceedsKeyBytes(a *activation, h *queuedMessage) bool {
 	freeBytes := m.env.cfg.Limits.QueuedBytes/reserveFraction + h.extraBytes() - h.Size()
 	// If the messages of all keys together fit, those of this key need not be added up.
-	if len(a.mailbox) == 0 || h.Size() == 0 || m.env.total.bytes.Load() <= int64(freeBytes) {
+	if len(a.mailbox) == 0 || h.Size() == 0 || m.env.total.Mailboxes.Used() <= freeBytes {
 		return false
 	}
 	for _, x := range a.mailbox {

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/budget"
 	"chainmail/ring"
 )
 
@@ -66,18 +67,16 @@ func MarkOf(k protocol.Key, shard int) protocol.Key {
 }
 
 // total holds the member-wide counters and semaphores through which the shards share their limits.
-// The fields messages and bytes count the queued messages and their size. Their limits are not
-// divided among the shards, because a single message may be larger than one shard's part, and all
-// messages for a hot key go to the same shard.
+// The limits on queued messages are not divided among the shards, because a single message may be
+// larger than one shard's part, and all messages for a hot key go to the same shard.
 type total struct {
-	messages, bytes atomic.Int64
-	cached          atomic.Int64 // bytes in the caches
-	parked          semaphore    // messages that wait for a newer placement
-	loading         semaphore    // messages that wait for a Load
-	loads           atomic.Int64 // Loads that have not been answered
-	inFlight        atomic.Int64 // bytes of large states; see inflight.go
-	relays          semaphore    // forwarded messages
-	received, sent  surplus      // unused credit of the transfer rate limit
+	*budget.Budget
+	messages       atomic.Int64 // in the mailboxes
+	parked         semaphore    // messages that wait for a newer placement
+	loading        semaphore    // messages that wait for a Load
+	loads          atomic.Int64 // Loads that have not been answered
+	relays         semaphore    // forwarded messages
+	received, sent surplus      // unused credit of the transfer rate limit
 }
 
 // semaphore is a non-blocking counting semaphore that the shards of a member share.
@@ -97,11 +96,10 @@ func (p *semaphore) release(n int) { p.taken.Add(-int64(n)) }
 // tryReserve reserves capacity in the member's queues for one message of the given size. It
 // reports false if that would exceed maxMessages or maxBytes.
 func (t *total) tryReserve(bytes, maxMessages, maxBytes int) bool {
-	t.add(1, bytes)
-	if t.messages.Load() <= int64(maxMessages) && t.bytes.Load() <= int64(maxBytes) {
+	if t.messages.Add(1) <= int64(maxMessages) && t.Mailboxes.ReserveWithin(bytes, maxBytes) {
 		return true
 	}
-	t.add(-1, -bytes)
+	t.messages.Add(-1)
 	return false
 }
 
@@ -110,5 +108,5 @@ func (t *total) below(maxMessages int) bool { return t.messages.Load() < int64(m
 
 func (t *total) add(messages, bytes int) {
 	t.messages.Add(int64(messages))
-	t.bytes.Add(int64(bytes))
+	t.Mailboxes.Charge(bytes)
 }

@@ -32,9 +32,9 @@ func TestWaitingIsBounded(t *testing.T) {
 	}
 	c := s.cores["a"]
 	if st := c.Stats(); st.Queued != 0 || st.QueuedBytes != 0 ||
-		c.owner.env.total.bytes.Load() != 0 || c.owner.env.total.messages.Load() != 0 {
+		c.owner.env.total.Mailboxes.Used() != 0 || c.owner.env.total.messages.Load() != 0 {
 		t.Errorf("after the answer, %d messages with %d bytes are held; all shards together hold %d with %d",
-			st.Queued, st.QueuedBytes, c.owner.env.total.messages.Load(), c.owner.env.total.bytes.Load())
+			st.Queued, st.QueuedBytes, c.owner.env.total.messages.Load(), c.owner.env.total.Mailboxes.Used())
 	}
 }
 

@@ -102,6 +102,7 @@ type Limits struct {
 	QueuedBytes int // bytes of those messages
 	Mailbox     int // messages queued for one key
 	CacheBytes  int // estimated memory of cached copies and activations; pinned ones may exceed it
+	LargeBytes  int // further copies of large states, while they are loaded, run and committed
 	// State bounds the bytes of one key's pages, including their names and pageOverhead for each page.
 	// It is at most MaxStateBytes.
 	State int
@@ -109,7 +110,7 @@ type Limits struct {
 }
 
 // DefaultLimits holds the default value of each field of Limits.
-var DefaultLimits = Limits{Queued: 65536, QueuedBytes: 64 << 20, Mailbox: 1024, CacheBytes: 256 << 20,
+var DefaultLimits = Limits{Queued: 65536, QueuedBytes: 64 << 20, Mailbox: 1024, CacheBytes: 256 << 20, LargeBytes: 64 << 20,
 	State: DefaultState, Name: DefaultName}
 
 // WithDefaults returns the limits with DefaultLimits in place of zeros.
@@ -119,6 +120,7 @@ func (l Limits) WithDefaults() Limits {
 	l.QueuedBytes = cmp.Or(l.QueuedBytes, d.QueuedBytes)
 	l.Mailbox = cmp.Or(l.Mailbox, d.Mailbox)
 	l.CacheBytes = cmp.Or(l.CacheBytes, d.CacheBytes)
+	l.LargeBytes = cmp.Or(l.LargeBytes, d.LargeBytes)
 	l.State = cmp.Or(l.State, d.State)
 	l.State = min(l.State, MaxStateBytes)
 	l.Name = cmp.Or(l.Name, d.Name)

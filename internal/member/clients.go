@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"chainmail/coordinator/membership"
@@ -13,6 +12,7 @@ import (
 	"chainmail/engine/wire"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/budget"
 	"chainmail/rpc"
 	"chainmail/transport"
 )
@@ -36,12 +36,14 @@ func (c *clients) newService(client transport.Identity, certificate string) tran
 
 // clientConn serves one client connection. It implements transport.Service.
 type clientConn struct {
-	c                *clients
-	certificate      string
-	began            time.Time
-	clock            *clockOffset
-	tells, tellBytes atomic.Int64  // number and size of one-way messages (Tells) that have not run yet
-	lists            chan struct{} // semaphore for listings
+	c           *clients
+	certificate string
+	began       time.Time
+	clock       *clockOffset
+	lists       chan struct{} // semaphore for listings
+
+	mu    sync.Mutex
+	tells budget.Holder // the one-way messages that have not run yet
 }
 
 func (conn *clientConn) Mode(kind uint8) transport.Mode {
@@ -111,21 +113,26 @@ func (conn *clientConn) delay(sent protocol.Time) time.Duration {
 }
 
 // tellFraction limits the queued one-way messages (Tells) of one client connection to
-// 1/tellFraction of the engine's queue capacity. The transport's limits do not cover them, because
+// 1/tellFraction of the engine's queue capacity. The transport no longer counts them, because
 // the client does not wait for them to run.
 const tellFraction = 4
 
-// reserveTell reserves queue capacity for a client's one-way message (Tell) of the given size, and
-// returns the function that releases it. It returns nil if the connection is over its limit. A
-// connection with no pending Tell may always send one.
-func (conn *clientConn) reserveTell(size int, l protocol.Limits) (release func()) {
-	release = func() { conn.tells.Add(-1); conn.tellBytes.Add(-int64(size)) }
-	n, bytes := conn.tells.Add(1), conn.tellBytes.Add(int64(size))
-	if n > 1 && (n > int64(l.Queued/tellFraction) || bytes > int64(l.QueuedBytes/tellFraction)) {
-		release()
+// reserveTell reserves memory for a client's one-way message (Tell) of the given size, and returns the
+// function that releases it. It returns nil if the connection is over its limit.
+func (conn *clientConn) reserveTell(size int, caller *calls.Caller) (release func()) {
+	conn.mu.Lock()
+	defer conn.mu.Unlock()
+	l := caller.Limits()
+	size = max(size, l.QueuedBytes/l.Queued)           // so that the limit on bytes also limits their number
+	conn.tells.Account = &caller.Budget.ClientRequests // not known yet when the connection was accepted
+	if held := conn.tells.Held(); held > 0 && held+size > l.QueuedBytes/tellFraction || !conn.tells.Reserve(size) {
 		return nil
 	}
-	return release
+	return func() {
+		conn.mu.Lock()
+		defer conn.mu.Unlock()
+		conn.tells.Release(size)
+	}
 }
 
 var errNotAllowed = errors.New("the client's token and certificate allow no calls; " +
@@ -225,7 +232,7 @@ func (c *clients) start(call *calls.Call, left time.Duration, answer func(protoc
 
 // tell queues a client's one-way message. The result says whether it was accepted.
 func (c *clients) tell(conn *clientConn, call *calls.Call, left time.Duration) protocol.Result {
-	release := conn.reserveTell(len(call.Body)+len(call.Metadata), c.Caller.Limits())
+	release := conn.reserveTell(len(call.Body)+len(call.Metadata), c.Caller)
 	if release == nil {
 		return protocol.Result{Code: protocol.CodeOverloaded, Text: "too many messages of this client have not run yet at member " + c.ID}
 	}

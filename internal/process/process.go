@@ -288,3 +288,10 @@ func (m *Member) Stop(timeout time.Duration) error {
 // IsClusterVariable reports whether an environment variable configures the program. Demos and tests
 // must not pass on those of the user: CLUSTER_JOIN, for example, would lead into a real cluster.
 func IsClusterVariable(variable string) bool { return strings.HasPrefix(variable, "CLUSTER_") }
+
+// PID returns the process ID of the member's last start.
+func (m *Member) PID() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.cmd.Process.Pid
+}

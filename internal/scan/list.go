@@ -93,10 +93,9 @@ func (r *Scanner) list(ctx context.Context, q listQuery) (out admin.ListPage, er
 		// A page takes memory before its size is known. The permit is for one attempt, so that
 		// queries that wait for an index keep no others out.
 		if q.isExternal {
-			select {
-			case r.listings() <- struct{}{}:
-				defer func() { <-r.listings() }()
-			case <-ctx.Done():
+			release, ok := r.Caller.Budget.Listings.Acquire(ctx, calls.MaxPageBytes)
+			defer release()
+			if !ok {
 				return retryLater("member %s serves too many listings; ask for fewer at a time", r.ID)
 			}
 		}

@@ -20,7 +20,6 @@ type Scanner struct {
 	Config
 	unresponsive sync.Map // ID of a member that did not answer List -> time until which List may skip it
 	large        largeCopies
-	listings     func() chan struct{} // returns the semaphore for clients' listings, sized at its first use
 }
 
 // Config holds the parts of a member that a Scanner uses.
@@ -45,9 +44,6 @@ var (
 // New returns a member's Scanner, which answers the requests of the others.
 func New(c Config) *Scanner {
 	r := &Scanner{Config: c}
-	r.listings = sync.OnceValue(func() chan struct{} {
-		return make(chan struct{}, max(r.Caller.Limits().QueuedBytes/calls.MaxPageBytes, 1))
-	})
 	mux := c.Peers.Mux()
 	requestCopies.Handle(mux, r.localCopies)
 	requestChunk.Handle(mux, r.localChunk)

@@ -53,7 +53,10 @@ var (
 	metricCalls       = gauge("calls", "Calls of callers here that are not answered yet.")
 	metricQueued      = gauge("queued_messages", "Messages that wait for their key.")
 	metricQueuedBytes = gauge("queued_bytes", "Bytes of the messages that wait for their key.")
-	metricRefusals    = counter("refused_messages_total",
+	metricAccount     = gauge("memory_account_bytes",
+		"What each account of the memory budget has used, and its limit.", "account", "value")
+	metricAccountRefusals = counter("memory_account_refusals_total", "Times that an account of the memory budget had no room.", "account")
+	metricRefusals        = counter("refused_messages_total",
 		"Messages of other members that were refused because their sender had reached a limit: queue, "+
 			"commands, or requests that are being answered. Calls of clients are requests, too.", "limit")
 	metricRequests = counter("requests_total",
@@ -122,6 +125,11 @@ func (r *Reporter) Metrics() (out []admin.Metric) {
 	put(metricSaving, float64(r.Caller.Memory.Level()))
 	for name, v := range *r.limits.Load() {
 		put(metricLimit, float64(v), name)
+	}
+	for name, a := range r.Accounts {
+		put(metricAccount, float64(a.Used()), name, "used")
+		put(metricAccount, float64(a.Limit()), name, "limit")
+		put(metricAccountRefusals, float64(a.Refusals()), name)
 	}
 	for typ, n := range r.Host.OldStates() {
 		put(metricOld, float64(n), typ)

@@ -14,6 +14,7 @@ import (
 	"chainmail/engine/store"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/budget"
 	"chainmail/internal/detector"
 	"chainmail/internal/peer"
 	"chainmail/transport"
@@ -39,10 +40,11 @@ type Config struct {
 	Store       *store.Store
 	Logger      hclog.Logger
 
-	Member Member
-	Caller *calls.Caller // provides the statistics of calls and the memory usage
-	Host   *host.Host
-	TLS    *transport.TLS // nil: without TLS
+	Member   Member
+	Caller   *calls.Caller // provides the statistics of calls and the memory usage
+	Host     *host.Host
+	TLS      *transport.TLS             // nil: without TLS
+	Accounts map[string]*budget.Account // by the names that metrics show
 }
 
 // Member gives a Reporter requests to other members, and this member's view of their reachability

@@ -9,36 +9,26 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/budget"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )
 
-const (
-	// maxApplicationBodyBytes limits the body of a request to an application's own route.
-	maxApplicationBodyBytes = 1 << 20
-	// A body of at most smallBodyBytes costs no more than its connection does. It needs no budget, so
-	// that a few callers who announce large bodies cannot block all requests.
-	smallBodyBytes = 16 << 10
-)
-
-// applicationBudget limits the total size of the bodies that ServeJSON holds in this process. It is
-// separate from the API's budget, which callers without a token must not be able to use up.
-var applicationBudget = budget{
-	name:    "this server's limit",
-	maximum: func() int64 { return 32 * maxApplicationBodyBytes },
-}
+// maxApplicationBodyBytes limits the body of a request to an application's own route.
+const maxApplicationBodyBytes = 1 << 20
 
 // ServeJSON serves a request to an application's own JSON route, for httpapi.JSON. It decodes the
 // body, calls f, and replies with the result or the error.
 func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error)) {
+	if err := new(http.CrossOriginProtection).Check(r); err != nil {
+		WriteError(w, problem("wrong-origin", "%v", err))
+		return
+	}
 	var req Req
-	held := &reservation{budget: &applicationBudget, exemptBytes: smallBodyBytes}
-	defer held.release()
-	err := new(http.CrossOriginProtection).Check(r)
+	release, err := meterBody(w, r, &budget.ApplicationRequests, maxApplicationBodyBytes)
+	defer release()
 	if err != nil {
-		err = problem("wrong-origin", "%v", err)
-	} else if !held.admit(w, r, maxApplicationBodyBytes) {
-		err = problem("overloaded", "%v", applicationBudget.exceeded())
+		err = problem("overloaded", "%v", err)
 	} else if err = readBody(r, &req); err == nil {
 		err = respond(w, r, func(ctx context.Context) (Resp, error) { return f(r.WithContext(ctx), req) })
 	}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/internal/budget"
+
 	"chainmail"
 )
 
@@ -23,7 +25,7 @@ func TestBodiesAreBounded(t *testing.T) {
 	t.Cleanup(func() { n.Close() })
 	s := NewServer(n, Options{})
 	h := serve(t, s)
-	const size = 1 << 20
+	const size, medium = 1 << 20, budget.SmallBytes + 1
 	var keys atomic.Int64 // each request has its own key, because one key may not take all the room
 	send := func(body io.Reader, length int64) (*http.Response, error) {
 		q, err := http.NewRequest(http.MethodPost, fmt.Sprintf("%s/v1/actors/kv/k%d/put", h.URL, keys.Add(1)), body)
@@ -33,11 +35,11 @@ func TestBodiesAreBounded(t *testing.T) {
 		q.ContentLength = length
 		return http.DefaultClient.Do(q)
 	}
-	used := func(want int64) {
+	used := func(want int) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); s.budget.used.Load() != want; time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(time.Minute); s.long.budget.HTTPRequests.Used() != want; time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatalf("%d bytes are held, want %d", s.budget.used.Load(), want)
+				t.Fatalf("%d bytes are held, want %d", s.long.budget.HTTPRequests.Used(), want)
 			}
 		}
 	}
@@ -72,8 +74,8 @@ func TestBodiesAreBounded(t *testing.T) {
 		t.Errorf("a caller without a token, when there is no room: %s", resp.Status)
 	}
 	s.SetGrants(nil)
-	for what, length := range map[string]int64{"told": 12, "not told": -1} {
-		resp, err := send(io.MultiReader(strings.NewReader(`{"value":""}`)), length)
+	for what, length := range map[string]int64{"told": medium, "not told": -1} {
+		resp, err := send(io.MultiReader(strings.NewReader(value[:medium-2]+`"}`)), length)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,6 +84,13 @@ func TestBodiesAreBounded(t *testing.T) {
 		if resp.StatusCode != http.StatusTooManyRequests || !strings.Contains(string(b), "queued_bytes") {
 			t.Errorf("a body whose length is %s: %s %s", what, resp.Status, b)
 		}
+	}
+	resp, err = send(strings.NewReader(`{"value":""}`), 12)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if resp.Body.Close(); resp.StatusCode != http.StatusOK {
+		t.Errorf("a small call, when there is no room: %s", resp.Status)
 	}
 	for _, w := range bodies {
 		if _, err := io.WriteString(w, value[1:]); err != nil {

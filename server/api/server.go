@@ -50,7 +50,6 @@ type Server struct {
 	routes  []route
 	mux     *http.ServeMux
 	keyed   []keyedRoute // see byKey
-	budget  budget
 	closing sync.Once
 }
 
@@ -70,16 +69,13 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 	auth := &authorizer{node: node, opt: opt, types: types}
 	auth.grants.Store(&opt.Grants)
 	long := &longRequests{node: node, coord: coord, auth: auth, rename: opt.Rename, closed: make(chan struct{})}
-	long.listings = make(chan struct{}, max(node.Admin().Limits().QueuedBytes/listingBytes, 1))
+	long.budget = &member.Of(node).Caller.Budget
 	s := &Server{
 		node: node, coord: coord, auth: auth, long: long,
 		cluster: &clusterHandlers{node: node, coord: coord, types: types, opt: opt, auth: auth, long: long},
 		actors:  &actorHandlers{node: node, types: types, auth: auth, long: long, rename: opt.Rename},
 		routes:  routes, mux: http.NewServeMux(),
 	}
-	s.budget.name = "limits.queued_bytes of this member"
-	s.budget.maximum = func() int64 { return int64(node.Admin().Limits().QueuedBytes) }
-	long.views.maximum = s.budget.maximum
 	for _, r := range routes {
 		h := http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			if err := s.serve(r, w, q); err != nil {
@@ -161,20 +157,17 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 		return s.refuse(to, r, problem("overloaded", "too many HTTP requests are in progress at member %s, "+
 			"in total or from one address; ask another member, or raise limits.http_connections", s.node.ID()))
 	}
-	held := &reservation{budget: &s.budget}
-	if !isCall {
-		held.exemptBytes = smallBodyBytes
-	}
-	defer held.release()
-	if !held.admit(w, r, cmp.Or(to.maxBodyBytes, maxBody)) {
-		return s.refuse(to, r, s.overloaded())
+	release, err := meterBody(w, r, &s.long.budget.HTTPRequests, cmp.Or(to.maxBodyBytes, maxBody))
+	defer release()
+	if err != nil {
+		return s.refuse(to, r, problem("overloaded", "member %s: %v", s.node.ID(), err))
 	}
 	if to.isBlocking {
 		if err := s.long.block(w, r); err != nil {
 			return err
 		}
 	}
-	err := to.handle(s, w, r)
+	err = to.handle(s, w, r)
 	if err != nil && !s.coord.Joined() && s.coord.ClusterID() == "" {
 		return hints{"unavailable": NoClusterHint}.apply(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"chainmail/internal/budget"
 	"chainmail/internal/test/testenv"
 )
 
@@ -57,16 +58,16 @@ func TestWatchAll(t *testing.T) {
 func TestWatchAllHasABudget(t *testing.T) {
 	n := devNode(t)
 	s := NewServer(n, Options{})
-	s.long.views.maximum = func() int64 { return 1000 }
-	for i := range 20 {
-		if _, err := n.KV().Put(t.Context(), fmt.Sprint(i), nil); err != nil {
+	s.long.budget.HTTPWatchers.SetLimit(4 * budget.SmallBytes)
+	for i := range 100 {
+		if _, err := n.KV().Put(t.Context(), fmt.Sprintf("%0896d", i), nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 	w := httptest.NewRecorder()
 	s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+watchPrefix.At("kv").Path(), nil))
-	got, used := w.Body.String(), s.long.views.used.Load()
-	if !strings.Contains(got, "no memory for more than 3 of the keys") || used != 0 {
+	got, used := w.Body.String(), s.long.budget.HTTPWatchers.Used()
+	if !strings.Contains(got, "no memory for more than 32 of the keys") || used != 0 {
 		t.Errorf("got %d bytes in use after the stream %s", used, got)
 	}
 }

@@ -10,15 +10,14 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/budget"
 	"chainmail/internal/syncx"
-	"chainmail/internal/watchdog"
 	"chainmail/rpc"
 )
 
 const (
-	// Unsent data may take 1/unsentDivisor of the memory limit, and at most maxUnsentBytes. It
-	// exists up to three times: as stored, as JSON, and as an event.
-	unsentDivisor = 20
+	// Unsent data exists up to three times: as stored, as JSON, and as an event.
+	unsentCopies = 3
 	// A reader that takes less than writeStepBytes in stallTimeout loses its connection if another
 	// response needs the memory.
 	writeStepBytes = 256 << 10
@@ -26,55 +25,46 @@ const (
 	// A stream may read data that it never sends, so its count is cleared after streamIdleTime
 	// without a write.
 	streamIdleTime = stallTimeout / 2
-	// The API gathers one page of keys at a time for each listingBytes of Limits.QueuedBytes.
-	listingBytes = 2 * calls.MaxPageBytes
 )
 
-// maxUnsentBytes is a variable for tests.
-var maxUnsentBytes int64 = 64 << 20
+// unsent has the responses of this process that wait for their readers, and hold memory of budget.HTTPAnswers.
+var unsent = unsentResponses{large: map[*meter]bool{}}
 
-// unsent limits the memory of the responses of this process that wait for their readers.
-var unsent = unsentBudget{large: map[*meter]bool{}}
-
-type unsentBudget struct {
+type unsentResponses struct {
 	mu    sync.Mutex
-	large map[*meter]bool // those with more than smallBodyBytes
-	bytes int             // of those
+	large map[*meter]bool // those with more than budget.SmallBytes
 }
 
 // set sets the unsent bytes of a response. The caller holds mu.
-func (b *unsentBudget) set(m *meter, bytes int) {
-	if b.large[m] {
-		delete(b.large, m)
-		b.bytes -= m.bytes
+func (u *unsentResponses) set(m *meter, bytes int) {
+	if u.large[m] {
+		delete(u.large, m)
+		budget.HTTPAnswers.Release(unsentCopies * m.bytes)
 	}
 	m.bytes = max(bytes, 0)
-	if m.bytes > smallBodyBytes {
-		b.large[m] = true
-		b.bytes += m.bytes
+	if m.bytes > budget.SmallBytes {
+		u.large[m] = true
+		budget.HTTPAnswers.Charge(unsentCopies * m.bytes)
 	}
 }
 
-// hasSpace reports whether the budget is not used up, and aborts stalled responses to achieve that.
-// The last answer may exceed the budget, so that one of any size can be sent. The caller holds mu.
-func (b *unsentBudget) hasSpace() bool {
-	maximum := maxUnsentBytes
-	if limit := watchdog.RuntimeLimit(); limit > 0 {
-		maximum = min(maximum, limit/unsentDivisor)
-	}
-	for m := range b.large {
+// hasSpace reports whether the account has room for more data, and aborts stalled responses to achieve
+// that. The caller holds mu.
+func (u *unsentResponses) hasSpace() bool {
+	account := &budget.HTTPAnswers
+	for m := range u.large {
 		switch quiet := time.Since(m.progressed); {
-		case int64(b.bytes) < maximum:
+		case account.Used() < account.Limit():
 			return true
 		case m.isWriting && quiet >= stallTimeout:
 			// This needs the lock, because a ResponseWriter is invalid once its handler has returned.
 			http.NewResponseController(m.ResponseWriter).SetWriteDeadline(time.Now())
-			b.set(m, 0)
+			u.set(m, 0)
 		case !m.isWriting && quiet >= streamIdleTime:
-			b.set(m, 0)
+			u.set(m, 0)
 		}
 	}
-	return int64(b.bytes) < maximum
+	return account.Reserve(0, 0)
 }
 
 // meter counts the unsent data of one response. It is guarded by unsent.mu.
@@ -89,7 +79,7 @@ type meter struct {
 func (m *meter) add(bytes int) bool {
 	unsent.mu.Lock()
 	defer unsent.mu.Unlock()
-	if m.bytes+bytes > smallBodyBytes && !unsent.hasSpace() {
+	if m.bytes+bytes > budget.SmallBytes && !unsent.hasSpace() {
 		return false
 	}
 	unsent.set(m, m.bytes+bytes)
@@ -223,10 +213,6 @@ func (s *stream) read(ctx context.Context, c calls.Call) (protocol.Result, error
 // enterListing waits until the API may gather another page of keys, which takes memory before its
 // size is known. If ctx ends first, the caller's listing fails by itself.
 func (l *longRequests) enterListing(ctx context.Context) (exit func()) {
-	select {
-	case l.listings <- struct{}{}:
-		return func() { <-l.listings }
-	case <-ctx.Done():
-		return func() {}
-	}
+	exit, _ = l.budget.Listings.Acquire(ctx, calls.MaxPageBytes)
+	return exit
 }

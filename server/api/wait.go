@@ -12,6 +12,7 @@ import (
 
 	"chainmail"
 	"chainmail/coordinator"
+	"chainmail/internal/budget"
 )
 
 const (
@@ -32,10 +33,9 @@ type longRequests struct {
 	coord                  *coordinator.Coordinator // of node
 	auth                   *authorizer
 	clusterWaits, keyWaits waiters
-	readerWaits            waiters       // in place of clusterWaits for callers that are no operators, who could use those up
-	listings               chan struct{} // semaphore; see enterListing
-	views                  budget        // for the keys that prefix watchers remember
-	closed                 chan struct{} // closed by Server.Close
+	readerWaits            waiters        // in place of clusterWaits for callers that are no operators, who could use those up
+	budget                 *budget.Budget // of node
+	closed                 chan struct{}  // closed by Server.Close
 }
 
 // waiters counts open long-lived requests, such as event streams, in total and per caller, in

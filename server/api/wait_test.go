@@ -91,7 +91,7 @@ func TestReadersLeaveRoomForOperators(t *testing.T) {
 			break
 		}
 	}
-	s.budget.used.Store(s.budget.maximum())
+	s.long.budget.HTTPRequests.Charge(s.long.budget.HTTPRequests.Limit())
 	for _, r := range []*http.Request{
 		request("operator", http.MethodGet, "/v1/changes?index=1000000000&wait=1ms", ""),
 		request("operator", http.MethodPut, "/v1/limits", `{"rate":1000000}`),

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/budget"
 )
 
 // Watched is a watch event: the state of a key after a change. Value has the same format as in
@@ -45,10 +46,10 @@ func (h *actorHandlers) watch(w http.ResponseWriter, r *http.Request) error {
 
 // watchAll streams the current state of all keys that begin with ?prefix=.
 func (h *actorHandlers) watchAll(w http.ResponseWriter, r *http.Request) error {
-	memory := &reservation{budget: &h.long.views}
-	defer memory.release()
+	memory := budget.Holder{Account: &h.long.budget.HTTPWatchers}
+	defer memory.Close()
 	return h.follow(w, r, func(ctx context.Context, s calls.Sender, typ string) iter.Seq2[calls.PageEvent, error] {
-		return calls.WatchAll(ctx, s, typ, r.URL.Query().Get("prefix"), memory.reserveFairly)
+		return calls.WatchAll(ctx, s, typ, r.URL.Query().Get("prefix"), memory.Reserve)
 	})
 }
 

@@ -161,7 +161,7 @@ func (b *Backend) verify() error {
 func (b *Backend) options() *pebble.Options {
 	// A compaction needs space for its output before it deletes its input, so its size must be well below
 	// the reserve. It reads either the base level and all of level 0, or up to 25 tables.
-	memTable := min(uint64(b.cfg.MemoryBytes)/4, maxMemTableBytes, b.reserve/32) // Pebble subtracts it from CacheSize
+	memTable := min(uint64(b.cfg.MemoryBytes)/8, maxMemTableBytes, b.reserve/32) // Pebble subtracts it from CacheSize
 	baseLevel, table := int64(b.reserve/16), int64(b.reserve/64)
 	o := &pebble.Options{
 		FS: &b.files, Lock: b.lock, Logger: logger{b}, Merger: writeCountMerger,
@@ -389,8 +389,13 @@ func (b *Backend) BeginWrite(ctx context.Context, changes *store.Batch) (awaitSy
 // commit applies ops and adds count to the count of writes, atomically. It then sends nil to applied, and waits
 // for the sync of the WAL.
 func (b *Backend) commit(ops []store.Op, count writeCount, applied chan<- error) error {
-	batch := b.db.NewBatch()
-	for _, op := range ops { // these fail only for an indexed batch
+	const overheadBytes = 64 // more than the header of the batch and its count take, or the lengths of one op
+	size := overheadBytes
+	for _, op := range ops {
+		size += len(op.Key) + len(op.Value) + overheadBytes
+	}
+	batch := b.db.NewBatchWithSize(size) // by doubling, a large one would take up to three times its size
+	for _, op := range ops {             // these fail only for an indexed batch
 		if op.Value == nil {
 			batch.Delete(op.Key, nil)
 		} else {

@@ -46,7 +46,7 @@ type informer struct {
 	s       Sender
 	prefix  protocol.Key
 	yield   func(PageEvent, error) bool
-	reserve func(bytes int64) bool
+	reserve func(bytes int) bool
 
 	view        map[string]seen
 	bytes, peak int64 // of view
@@ -95,7 +95,7 @@ var errStopped = errors.New("the consumer has stopped")
 // WatchAll yields the states of all keys of a type that begin with prefix, and then their changes,
 // as undecoded pages. An event without a key is a progress notification. If reserve is not nil, it
 // is asked for the memory that the watcher needs for each key.
-func WatchAll(ctx context.Context, s Sender, typ, prefix string, reserve func(bytes int64) bool) iter.Seq2[PageEvent, error] {
+func WatchAll(ctx context.Context, s Sender, typ, prefix string, reserve func(bytes int) bool) iter.Seq2[PageEvent, error] {
 	return func(yield func(PageEvent, error) bool) {
 		w := &informer{s: s, prefix: protocol.Key{Type: typ, Name: prefix}, yield: yield, reserve: reserve,
 			view: map[string]seen{}, pruned: time.Now(), pollers: map[string]bool{}, answers: make(chan polled)}
@@ -309,7 +309,7 @@ func (w *informer) set(key string, stamp protocol.Stamp, pages map[string][]byte
 		w.bytes += int64(len(key) + seenOverhead)
 	}
 	if w.reserve != nil && w.bytes > w.peak {
-		if !w.reserve(w.bytes - w.peak) {
+		if !w.reserve(int(w.bytes - w.peak)) {
 			return &rpc.Error{Class: rpc.ErrRejected, Type: w.prefix.Type, Key: w.prefix.Name + "*", Method: "watch",
 				Version: w.s.Placement().Version, Text: fmt.Sprintf("the member has no memory for more than %d of the keys; "+
 					"watch a longer prefix, use package client, or raise limits.queued_bytes and limits.memory", len(w.view))}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/budget"
 )
 
 const (
@@ -27,24 +28,18 @@ const (
 )
 
 // Hub buffers the recent commits of one member for watchers, each of which polls for the keys with
-// some name prefix. It is safe for concurrent use. Call SetMaxBytes first.
+// some name prefix. It is safe for concurrent use. Set Account first.
 type Hub struct {
+	// Account counts all logs. Beyond its limit, those with more than an equal part lose their oldest
+	// changes. So a busy prefix takes nothing from a quiet one.
+	Account *budget.Account
+
 	isInUse atomic.Bool // there are logs; lets Publish skip the lock
 
-	mu       sync.Mutex
-	logs     map[protocol.Key]*log // by type and prefix
-	lengths  []int                 // the distinct lengths of the prefixes, for which Publish looks up logs
-	bytes    int                   // of all logs
-	maxBytes int
-	swept    time.Time
-}
-
-// SetMaxBytes limits the size of all logs together. Beyond it, those with more than an equal part
-// lose their oldest changes. So a busy prefix takes nothing from a quiet one.
-func (h *Hub) SetMaxBytes(n int) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.maxBytes = n
+	mu      sync.Mutex
+	logs    map[protocol.Key]*log // by type and prefix
+	lengths []int                 // the distinct lengths of the prefixes, for which Publish looks up logs
+	swept   time.Time
 }
 
 // log buffers the latest commit of each key with one watched name prefix, oldest first.
@@ -98,9 +93,10 @@ func (h *Hub) add(l *log, e *entry) {
 		h.remove(l, old)
 	}
 	l.byKey[e.key] = l.entries.PushBack(e)
-	l.bytes, h.bytes = l.bytes+e.size(), h.bytes+e.size()
+	l.bytes += e.size()
+	h.Account.Charge(e.size())
 	h.trim(l, func(*entry) bool { return l.bytes > maxLogBytes })
-	if h.bytes > h.maxBytes {
+	if h.Account.Used() > h.Account.Limit() {
 		h.shrink(e.at)
 	}
 	if l.changed != nil {
@@ -112,9 +108,9 @@ func (h *Hub) add(l *log, e *entry) {
 // shrink drops buffered commits until the Hub uses at most three quarters of its memory limit. It
 // begins with old ones, which watchers have probably polled already.
 func (h *Hub) shrink(now time.Time) {
-	for age := MaxAge / 2; h.bytes > h.maxBytes*3/4; age /= 2 {
+	for age := MaxAge / 2; h.Account.Used() > h.Account.Limit()*3/4; age /= 2 {
 		for _, l := range h.logs {
-			h.trim(l, func(e *entry) bool { return l.bytes > h.maxBytes/2/len(h.logs) && now.Sub(e.at) >= age })
+			h.trim(l, func(e *entry) bool { return l.bytes > h.Account.Limit()/2/len(h.logs) && now.Sub(e.at) >= age })
 		}
 	}
 }
@@ -124,7 +120,8 @@ func (e *entry) size() int { return cap(e.data) + entryOverhead }
 func (h *Hub) remove(l *log, at *list.Element) {
 	e := l.entries.Remove(at).(*entry)
 	delete(l.byKey, e.key)
-	l.bytes, h.bytes = l.bytes-e.size(), h.bytes-e.size()
+	l.bytes -= e.size()
+	h.Account.Release(e.size())
 }
 
 // trim removes the oldest entry of a log for as long as mustGo is true for it.
@@ -161,7 +158,7 @@ func (h *Hub) addLength(n int) {
 }
 
 func (h *Hub) closeLog(prefix protocol.Key) {
-	h.bytes -= h.logs[prefix].bytes
+	h.Account.Release(h.logs[prefix].bytes)
 	delete(h.logs, prefix)
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/budget"
 	"chainmail/internal/test/testenv"
 )
 
@@ -27,7 +28,7 @@ func poll(t testing.TB, h *Hub, prefix string, after Cursor) Batch {
 }
 
 func TestPollReturnsTheLatestChangeOfEachKey(t *testing.T) {
-	h := Hub{maxBytes: 32 << 20}
+	h := Hub{Account: newAccount()}
 	first := poll(t, &h, "a", Cursor{})
 	for i, name := range []string{"a1", "b", "a2", "a1"} {
 		commit(&h, name, uint64(i), 1)
@@ -49,7 +50,7 @@ func TestPollReturnsTheLatestChangeOfEachKey(t *testing.T) {
 // Busy prefixes lose their own changes, and not those of a quiet one. All memory is freed when nobody polls.
 func TestMemoryIsBounded(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		h := Hub{maxBytes: 32 << 20}
+		h := Hub{Account: newAccount()}
 		quiet, busy := poll(t, &h, "quiet", Cursor{}), poll(t, &h, "0/", Cursor{})
 		commit(&h, "quiet", 1, 1)
 		for prefix := range 20 {
@@ -63,13 +64,13 @@ func TestMemoryIsBounded(t *testing.T) {
 		}
 		for prefix := range maxLogs + 10 {
 			poll(t, &h, fmt.Sprint("idle", prefix), Cursor{})
-			if h.bytes > h.maxBytes || len(h.logs) > maxLogs {
-				t.Fatalf("%d logs have %d bytes", len(h.logs), h.bytes)
+			if h.Account.Used() > h.Account.Limit() || len(h.logs) > maxLogs {
+				t.Fatalf("%d logs have %d bytes", len(h.logs), h.Account.Used())
 			}
 		}
 		time.Sleep(MaxAge + time.Second)
-		if commit(&h, "quiet", 2, 1); h.bytes != 0 || h.isInUse.Load() {
-			t.Errorf("without watchers, %d logs have %d bytes", len(h.logs), h.bytes)
+		if commit(&h, "quiet", 2, 1); h.Account.Used() != 0 || h.isInUse.Load() {
+			t.Errorf("without watchers, %d logs have %d bytes", len(h.logs), h.Account.Used())
 		}
 	})
 }
@@ -77,7 +78,7 @@ func TestMemoryIsBounded(t *testing.T) {
 // While the hub is short of memory, a large change that was not polled yet outlives the old ones.
 func TestOldChangesGoFirst(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		h := Hub{maxBytes: 32 << 20}
+		h := Hub{Account: newAccount()}
 		cursors := map[int]Cursor{}
 		for i := range 1000 {
 			cursors[i] = poll(t, &h, fmt.Sprint(i, "/"), Cursor{}).Next
@@ -99,7 +100,7 @@ func TestOldChangesGoFirst(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	h := Hub{maxBytes: 32 << 20}
+	h := Hub{Account: newAccount()}
 	at := poll(f, &h, "", Cursor{}).Next
 	commit(&h, "k", 1, 3)
 	f.Add(h.Poll(f.Context(), protocol.Key{Type: "t"}, at))
@@ -108,4 +109,10 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("%d bytes have %d changes", len(data), len(b.Changes))
 		}
 	})
+}
+
+func newAccount() *budget.Account {
+	a := new(budget.Account)
+	a.SetLimit(32 << 20)
+	return a
 }

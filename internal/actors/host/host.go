@@ -51,8 +51,8 @@ type Host struct {
 	old           sync.Map // type name -> *atomic.Int64; see OldStates
 	indexProblems sync.Map // TYPE/INDEX -> string; see IndexProblem
 
-	stats   Stats
-	records records
+	stats        Stats
+	recordWrites *semaphore.Weighted // see maxRecordWrites
 
 	process atomic.Uint64 // see messages.Env.Process
 	lastJob atomic.Uint64
@@ -108,7 +108,7 @@ var builtin = kinds.Builtin()
 // New returns a Host that runs the actors of the types in cfg.
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
-		feeds: map[string][]*Feed{}, records: records{writes: semaphore.NewWeighted(maxRecordWrites)}}
+		feeds: map[string][]*Feed{}, recordWrites: semaphore.NewWeighted(maxRecordWrites)}
 	h.stats.Events = map[Event]*atomic.Uint64{}
 	for _, d := range withAllClaims(cfg.Types) {
 		h.types[d.Name] = d

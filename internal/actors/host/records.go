@@ -8,12 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/messages"
+	"chainmail/internal/budget"
 	"chainmail/internal/syncx"
 )
 
@@ -31,18 +30,7 @@ const (
 	// maxLookupAge is how long the result of a read is kept for its call, which may have been canceled.
 	// A call that waits longer for a slow handler reads the record again.
 	maxLookupAge = 30 * time.Second
-	// Outcomes that were read from records, and that wait for their calls, may take
-	// 1/foundBytesFraction of Limits.QueuedBytes. Outcomes of up to smallOutcomeBytes are never refused.
-	// They cost about as much as their calls, and large ones must not lock them out.
-	foundBytesFraction = 4
-	smallOutcomeBytes  = 4 << 10
 )
-
-// records bounds what all actors of a member use for their records.
-type records struct {
-	writes     *semaphore.Weighted
-	foundBytes atomic.Int64
-}
 
 // runRecord runs a request to a key of protocol.OutcomeType.
 func (h *Host) runRecord(e *protocol.Execute) *protocol.Executed {
@@ -157,12 +145,12 @@ func (m *move) step() (isDone bool) {
 // writes too many records.
 func (m *move) startWrite(outcome dedup.Moving) {
 	h := m.h
-	if m.writing[outcome.Page] || len(m.writing) == cap(m.results) || h.records.writes.Acquire(h.ctx, 1) != nil {
+	if m.writing[outcome.Page] || len(m.writing) == cap(m.results) || h.recordWrites.Acquire(h.ctx, 1) != nil {
 		return
 	}
 	m.writing[outcome.Page] = true
 	h.wg.Go(func() {
-		defer h.records.writes.Release(1)
+		defer h.recordWrites.Release(1)
 		record := dedup.RecordKey(m.actor, outcome.Page)
 		r, err := h.ask(h.ctx, record, protocol.WriteOutcomeMethod, dedup.AppendMoving(nil, outcome))
 		m.results <- writtenRecord{outcome.Saved(r.Version), err}
@@ -202,6 +190,7 @@ type lookup struct {
 type foundOutcome struct {
 	outcome dedup.Outcome // empty if the record has none
 	err     error
+	memory  budget.Holder // for the outcome
 }
 
 var errTooManyFound = errors.New("too many large outcomes wait for their calls")
@@ -239,22 +228,23 @@ func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string) *foun
 		l.found.Store(found)
 		context.AfterFunc(ctx, func() { // the call has taken the result, or the result is too old
 			all.byPage.CompareAndDelete(page, l)
-			h.records.foundBytes.Add(-int64(len(found.outcome)))
+			found.memory.Close()
 		})
 		h.continueCallsOf(actor, idempotencyKey)
 	})
 	return nil
 }
 
-// readRecord reads a record, and adds the size of its outcome to foundBytes.
+// readRecord reads a record. The caller must close the memory of the result.
 func (h *Host) readRecord(ctx context.Context, record protocol.Key) *foundOutcome {
-	r, err := h.ask(ctx, record, protocol.ReadOutcomeMethod, nil)
-	switch {
+	found := &foundOutcome{memory: budget.Holder{Account: &h.cfg.Caller.Budget.Outcomes}}
+	switch r, err := h.ask(ctx, record, protocol.ReadOutcomeMethod, nil); {
 	case err != nil:
-		return &foundOutcome{err: err}
-	case len(r.Body) > smallOutcomeBytes && h.records.foundBytes.Load() > int64(h.cfg.Caller.Limits().QueuedBytes/foundBytesFraction):
-		return &foundOutcome{err: errTooManyFound}
+		found.err = err
+	case !found.memory.Reserve(len(r.Body)):
+		found.err = errTooManyFound
+	default:
+		found.outcome = r.Body
 	}
-	h.records.foundBytes.Add(int64(len(r.Body)))
-	return &foundOutcome{outcome: r.Body}
+	return found
 }
