@@ -16,26 +16,22 @@ import (
 // It does not wait for members that are down or cut off, for a running change, or for a refill.
 func CheckOwnership(members []admin.MemberStatus) error {
 	var newest uint64
-	var leader string
 	var brokenLinks [][2]string
 	var yielding []string
 	for _, m := range members {
-		if m.Leader {
-			leader = m.ID
-		}
 		newest = max(newest, m.Revision)
 		brokenLinks = append(brokenLinks, m.BrokenLinks...)
 		yielding = append(yielding, m.Yielding...)
 	}
 	for _, m := range members {
 		hasBrokenLink := slices.ContainsFunc(brokenLinks, func(l [2]string) bool { return slices.Contains(l[:], m.ID) })
-		// Without a link to the leader, the Raft log of a member lags.
-		cutOff := slices.Contains(brokenLinks, [2]string{min(m.ID, leader), max(m.ID, leader)})
 		switch {
 		case m.Down || m.Incarnation == 0 || !m.Reachable && hasBrokenLink:
 		case !m.Reachable:
 			return fmt.Errorf("member %s has not answered: %s", m.ID, m.Error)
-		case m.Revision < newest && !cutOff:
+		case !m.Registered: // its record is still that of its last process
+			return fmt.Errorf("member %s has just started, and is not registered yet", m.ID)
+		case m.Revision < newest:
 			return fmt.Errorf("member %s has revision %d of the placement, want %d", m.ID, m.Revision, newest)
 		case m.Refilling:
 		case m.Phase != membership.Serving:

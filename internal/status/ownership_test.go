@@ -18,7 +18,7 @@ func TestCheckOwnership(t *testing.T) {
 		{"settled", func(_, _ *admin.MemberStatus) {}, "<nil>"},
 		{"behind", func(_, b *admin.MemberStatus) { b.Revision-- }, "member b has revision 6 of the placement, want 7"},
 		{"unconfirmed", func(_, b *admin.MemberStatus) { b.UnconfirmedBy = []string{"a"} }, "a may still send the keys of member b"},
-		{"cut off from the leader", func(_, b *admin.MemberStatus) { b.Revision, b.BrokenLinks = 1, [][2]string{{"a", "b"}} }, "<nil>"},
+		{"restarted", func(_, b *admin.MemberStatus) { b.Registered = false }, "member b has just started"},
 		{"refilling", func(_, b *admin.MemberStatus) { b.Refilling, b.UnconfirmedBy = true, []string{"a"} }, "<nil>"},
 		{"down", func(_, b *admin.MemberStatus) { b.Down, b.Revision = true, 1 }, "<nil>"},
 		{"no answer", func(_, b *admin.MemberStatus) { b.Reachable, b.Revision = false, 0 }, "member b has not answered"},
@@ -28,6 +28,7 @@ func TestCheckOwnership(t *testing.T) {
 	} {
 		members := []admin.MemberStatus{{Reachable: true, Revision: 7, Leader: true}, {Reachable: true, Revision: 7}}
 		for i, id := range []string{"a", "b"} {
+			members[i].Registered = true
 			members[i].Member = membership.Member{ID: id, Incarnation: 1, Phase: membership.Serving}
 		}
 		tt.edit(&members[0], &members[1])
