@@ -128,8 +128,6 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 		c.router.answersLost(in.Member)
 	case *ReachChanged:
 		c.learnReach(in.Reach)
-	case *Drain:
-		c.sweep.drained = true
 	case *SaveMemory:
 		c.receiver.saving = in.On
 	case *Throttle:

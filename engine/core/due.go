@@ -68,7 +68,7 @@ func (w *sweep) startDue(e *protocol.Entry) bool {
 		w.wakeIfDue(a.id)
 		return true
 	}
-	return w.drained || !w.canRun(e.Key) || w.start(e.Key, protocol.DueMethod)
+	return !w.canRun(e.Key) || w.start(e.Key, protocol.DueMethod)
 }
 
 // scanExpired continues the scan for keys that have expired, and deletes as many as the rate limit
@@ -77,7 +77,7 @@ func (w *sweep) scanExpired() {
 	w.expired.advance(w.copies, protocol.ByExpiry, w.env.wallTime(), dueInterval, func(e *protocol.Entry) bool {
 		a := w.writerOf(e.Key)
 		isRenewed := a != nil && !w.expiry.hasExpired(a.pages)
-		if w.drained || isRenewed || !w.canRun(e.Key) {
+		if isRenewed || !w.canRun(e.Key) {
 			return w.startDue(e) // needs no token, because it only wakes an existing activation
 		}
 		// Any delete may need an activation in the end.

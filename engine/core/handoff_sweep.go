@@ -53,7 +53,6 @@ type sweep struct {
 	expiry   *expiry
 
 	background, due, expired, pending pass
-	drained                           bool // see Drain
 	expediter                         expediter
 
 	// The scan of the copies:
@@ -223,7 +222,7 @@ func (w *sweep) start(k protocol.Key, method string) bool {
 // running. It reports false if the scan must try the key again later.
 func (w *sweep) startBackground(e *protocol.Entry) bool {
 	isRunning := w.writerOf(e.Key) != nil
-	if isRunning || w.drained || !w.canRun(e.Key) {
+	if isRunning || !w.canRun(e.Key) {
 		return true
 	}
 	return w.start(e.Key, protocol.TouchMethod)

@@ -72,11 +72,6 @@ type AnswersLost struct{ Member string }
 // ReachChanged delivers this member's current view of which members can reach each other.
 type ReachChanged struct{ Reach Reach }
 
-// Drain tells a Core to start no more activations for background work, except to deliver durable
-// messages. Messages of callers still start them while this member owns their keys. Only the
-// simulator sends it.
-type Drain struct{}
-
 // SaveMemory tells the Core whether this member is short of memory. While On is true, the bulk
 // copy of newly gained ranges is paused. Everything else continues, because other members depend
 // on this one as a replica, and a refill restores lost redundancy.
@@ -101,7 +96,6 @@ func (*Again) IsInput()            {}
 func (*PeerLost) IsInput()         {}
 func (*AnswersLost) IsInput()      {}
 func (*ReachChanged) IsInput()     {}
-func (*Drain) IsInput()            {}
 func (*SaveMemory) IsInput()       {}
 func (*Throttle) IsInput()         {}
 func (*SetLimits) IsInput()        {}

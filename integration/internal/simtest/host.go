@@ -42,11 +42,10 @@ type host struct {
 	syncing     bool
 	unsynced    []core.Effect
 	synced      protocol.Time // when the last sync ends
-	drained     bool
-	again       bool       // a core.Again step is scheduled
-	missingType string     // name of the actor type that its binary lacks, "" for none
-	beliefs     int        // counts reachability reports; only the latest one may expire
-	belief      core.Reach // its view of reachability in the second phase
+	again       bool          // a core.Again step is scheduled
+	missingType string        // name of the actor type that its binary lacks, "" for none
+	beliefs     int           // counts reachability reports; only the latest one may expire
+	belief      core.Reach    // its view of reachability in the second phase
 
 	wasRefillStalled bool // once in this process; see stallRefill
 }
@@ -155,7 +154,6 @@ func (h *host) start() {
 	h.localKeys = map[protocol.Key]bool{}
 	h.probes = map[protocol.Key]probeSent{}
 	h.acquired = map[protocol.Key]uint64{}
-	h.drained = false
 	h.wasRefillStalled = false
 	h.again = false
 	h.s.trace.add(h.s.now, "%s starts, incarnation %x boot %d", h.id, h.inc, h.boot)

@@ -153,7 +153,6 @@ type Faults struct {
 	Apart        bool          // in the second phase, some members wrongly consider one link broken
 	Changes      time.Duration // a change is submitted
 	Aborts       float64       // fraction of running changes that are aborted or retargeted
-	Drains       float64       // fraction of members that are told to drain before their removal is submitted
 	Holds        bool          // changes are paused and resumed
 	Dead         bool          // a member stays dead in the second phase, if all keys keep a quorum
 	Gone         bool          // in the third phase a member dies permanently while another one joins
@@ -247,7 +246,7 @@ func Draw(seed uint64) Options {
 	}
 	o.Disk.Torn, o.Disk.Pieces = r.rate(0.4, 0.03), r.IntN(2) == 0
 	o.Net.Flips, o.Disk.Flips = r.rate(0.3, 0.1), r.rate(0.4, 0.4)
-	o.Load.Extra, o.Faults.Drains = r.IntN(2) == 0, r.rate(0.5, 1)
+	o.Load.Extra = r.IntN(2) == 0
 	o.bounds(r)
 	dead := r.IntN(6) == 0
 	o.applyScenario(r)
@@ -635,7 +634,6 @@ var faultSwitches = []struct {
 	{"extra", func(o *Options) { o.Load.Extra = false }},
 	{"dead", func(o *Options) { o.Faults.Dead = false }},
 	{"gone", func(o *Options) { o.Faults.Gone = false }},
-	{"drains", func(o *Options) { o.Faults.Drains = 0 }},
 	{"rate", func(o *Options) {
 		o.Cluster.Rate = 0
 	}},

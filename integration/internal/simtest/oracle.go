@@ -372,14 +372,6 @@ func (l *oracle) submit() {
 			c.Remove = nil
 		}
 	}
-	for _, id := range c.Remove {
-		if h := l.s.host(id); h.up() && l.s.chance(l.s.o.Faults.Drains) {
-			l.s.reach("drain")
-			l.s.trace.add(l.s.now, "%s drains", id)
-			h.drained = true
-			h.step(&core.Drain{})
-		}
-	}
 	l.n++
 	if l.s.chance(0.3) {
 		c.Key = fmt.Sprint("key-", l.n)

@@ -158,7 +158,7 @@ func (c *checks) missing(k protocol.Key, r protocol.StoredCopy, ok bool) string 
 		if e.Copy.Stamp != r.Meta.Stamp {
 			return fmt.Sprintf("%s of %v holds %s of %s, others %s", id, set, e.Copy.Stamp, k, r.Meta.Stamp)
 		}
-		if marked(r) && e.Owner == id && !s.host(id).drained && e.Activation == "" {
+		if marked(r) && e.Owner == id && e.Activation == "" {
 			return fmt.Sprintf("%s is marked active and does not run at its owner %s", k, id)
 		}
 	}

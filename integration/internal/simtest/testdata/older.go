@@ -30,7 +30,7 @@ func init() {
 	for _, x := range []any{oldcore.PlacementChanged{}, oldcore.Recv{}, oldcore.Group{}, oldcore.Call{},
 		oldprotocol.Executed{}, oldcore.Tick{}, oldcore.Abandon{},
 		oldcore.Again{}, oldcore.Loaded{}, oldcore.PeerLost{}, oldcore.AnswersLost{}, oldcore.ReachChanged{},
-		oldcore.Drain{}, oldcore.SaveMemory{}, oldcore.Throttle{}, oldcore.SetLimits{},
+		oldcore.SaveMemory{}, oldcore.Throttle{}, oldcore.SetLimits{},
 		core.Corrupt{}, core.Persist{}, core.Send{}, core.Reply{}, protocol.Execute{}, protocol.Ended{},
 		core.Load{}, core.ReadFailed{}, core.Report{}, core.WantPlacement{}, core.Note{}, protocol.Committed{}, core.Span{}} {
 		counterparts[reflect.TypeOf(x).Name()] = reflect.TypeOf(x)
