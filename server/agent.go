@@ -54,7 +54,6 @@ type agent struct {
 	isLeaving atomic.Bool // set while the goroutine of requestLeave runs
 
 	program Program
-	rename  api.Renamer
 	// applyOverrides reapplies the limits that Program.Configure changed at startup to a reloaded configuration.
 	applyOverrides func(*chainmail.Config)
 }
@@ -69,7 +68,7 @@ func agentCmd(c *cli) *cobra.Command {
 		if err := flags.validate(cmd.Flags()); err != nil {
 			return err
 		}
-		a := &agent{flags: flags, rename: c.rename}
+		a := &agent{flags: flags}
 		if *lifeline {
 			a.lifeline = c.stdin.Reader
 		}
@@ -80,7 +79,7 @@ func agentCmd(c *cli) *cobra.Command {
 		}
 		a.program, a.cfg.Node.Types = c.program, c.program.Types
 		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{
-			Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.rename.LogWriter(c.stderr),
+			Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.stderr,
 		})
 		return a.run(cmd.Context())
 	}
@@ -217,7 +216,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	if a.program.Configure != nil {
 		if err := a.program.Configure(&a.cfg.Node); err != nil {
 			l.Close()
-			return fromApplication(err)
+			return err
 		}
 	}
 	chosen := a.cfg.Node
@@ -247,7 +246,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	a.api = api.NewServer(a.node, api.Options{
 		Grants: grants, Metrics: a.gatherer(), Leave: a.requestLeave,
 		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins,
-		Cluster: certificateCluster(a.cfg.Node), Rename: a.rename, Hold: callers.hold,
+		Cluster: certificateCluster(a.cfg.Node), Hold: callers.hold,
 	})
 	a.http = a.newHTTPServer(a.api, callers)
 	a.serve(a.http, l)

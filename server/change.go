@@ -392,8 +392,6 @@ func (c *cli) followChange(ctx context.Context, cl *api.Client, id string) (admi
 			return resultOf(requested, p.Change), nil
 		}
 		line, rest := watchLine(p)
-		line = c.rename.Text(line)
-		rest = c.rename.Text(rest)
 		switch {
 		case tty:
 			fmt.Fprintf(c.stderr, "\r\x1b[K%s%s, %s", oneLine(line), oneLine(rest), elapsed(p.Change))

@@ -34,7 +34,6 @@ type cli struct {
 	stdout, stderr io.Writer // stdout for data, stderr for messages
 	network        network
 
-	rename                   api.Renamer // puts name into hints; set by root
 	addrs                    []string
 	token, ca, cert, keyFile string
 	format                   string
@@ -106,7 +105,6 @@ func (c *cli) root() *cobra.Command {
 	for _, optionalCmd := range subcommand.Optional {
 		root.AddCommand(optionalCmd(c))
 	}
-	c.rename = newRenamer(root)
 	for _, own := range c.program.Commands {
 		if i := slices.IndexFunc(root.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == own.Name }); i >= 0 {
 			root.RemoveCommand(root.Commands()[i])
@@ -115,18 +113,6 @@ func (c *cli) root() *cobra.Command {
 	}
 	completeHelp(root)
 	return root
-}
-
-// newRenamer returns the Renamer for the hints that name a command of root.
-func newRenamer(root *cobra.Command) api.Renamer {
-	names := []string{"--help", "--version"}
-	for _, cmd := range root.Commands() {
-		// In messages, "cluster version" means the version of the cluster, not the command.
-		if cmd.Name() != "version" {
-			names = append(names, cmd.Name())
-		}
-	}
-	return api.NewRenamer(root.Name(), names)
 }
 
 // newCommand returns a command that accepts the given positional arguments. The caller sets RunE.
@@ -282,7 +268,7 @@ func (c *cli) printResult(v any, err error, table func(w io.Writer)) error {
 
 // say writes a human-readable message to stderr.
 func (c *cli) say(format string, args ...any) {
-	io.WriteString(c.stderr, escaped(fmt.Sprintf(c.rename.Text(format)+"\n", args...), "\n"))
+	io.WriteString(c.stderr, escaped(fmt.Sprintf(format+"\n", args...), "\n"))
 }
 
 // progressInterval is the time between two messages about the progress of long work.

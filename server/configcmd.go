@@ -47,7 +47,7 @@ func configShowCmd(c *cli) *cobra.Command {
 		if c.format != formatTable {
 			return c.Print(f, nil)
 		}
-		_, err = fmt.Fprint(c.rename.Writer(c.stdout), config.Example(f))
+		_, err = fmt.Fprint(c.stdout, config.Example(f))
 		return err
 	}
 	return cmd
@@ -56,7 +56,7 @@ func configShowCmd(c *cli) *cobra.Command {
 func configExampleCmd(c *cli) *cobra.Command {
 	cmd := newCommand("example", cobra.NoArgs, "Print every key with its default")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		_, err := fmt.Fprint(c.rename.Writer(c.stdout), config.Example(config.Default()))
+		_, err := fmt.Fprint(c.stdout, config.Example(config.Default()))
 		return err
 	}
 	return cmd

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"regexp"
@@ -29,7 +30,7 @@ func visibleCommands(cmd *cobra.Command) []*cobra.Command {
 }
 
 func TestEveryCommandHasGroupAndExample(t *testing.T) {
-	root, stale := shopRoot(), staleHint()
+	root, stale := shopRoot(), otherName()
 	for _, cmd := range visibleCommands(root) {
 		path := cmd.CommandPath()
 		if cmd.Parent() == root && !root.ContainsGroup(cmd.GroupID) {
@@ -78,4 +79,20 @@ func TestHelpShowsTheDefaultTimeoutOfTheCommand(t *testing.T) {
 			t.Errorf("%s: got %s, want one --timeout, with the default %s", line, got, want)
 		}
 	}
+}
+
+// runShop runs a command of a binary named shop, and returns everything that it printed.
+func runShop(t *testing.T, p Program, args ...string) string {
+	var out bytes.Buffer
+	newCLI("shop", p, nil, &out, &out).run(t.Context(), args)
+	return out.String()
+}
+
+// otherName matches a command line with the name "cluster".
+func otherName() *regexp.Regexp {
+	names := `--\w+`
+	for _, cmd := range newCLI("cluster", Program{}, nil, nil, nil).root().Commands() {
+		names += "|" + cmd.Name()
+	}
+	return regexp.MustCompile(`\bcluster (` + names + `)\b`)
 }

@@ -7,8 +7,8 @@
 // subcommands.
 //
 // The subcommand agent runs a member. Most other subcommands (status, change, actors and so on)
-// are clients of the members' HTTP API. docs/operations.md describes the commands. Help texts and
-// hints use the name of the binary. Environment variables always have the prefix CLUSTER_, as in
+// are clients of the members' HTTP API. docs/operations.md describes the commands. Help texts use
+// the name of the binary, and hints always say "cluster". Environment variables always have the prefix CLUSTER_, as in
 // CLUSTER_HTTP_ADDR. Importing package cmd/cluster/demo adds the subcommand demo.
 //
 // Exit codes:
@@ -86,18 +86,6 @@ type runError struct{ error }
 
 func (e runError) Unwrap() error { return e.error }
 
-// applicationError wraps an error from a function of Program. Its text is printed unchanged.
-type applicationError struct{ error }
-
-func (e applicationError) Unwrap() error { return e.error }
-
-func fromApplication(err error) error {
-	if err == nil {
-		return nil
-	}
-	return applicationError{err}
-}
-
 func fail(code int, next, format string, args ...any) error {
 	return &exitError{code, next, fmt.Errorf(format, args...)}
 }
@@ -155,7 +143,7 @@ func (own Command) cobra(program string) *cobra.Command {
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()
 			context.AfterFunc(ctx, stop) // a second signal ends the process
-			return fromApplication(own.Run(ctx, args))
+			return own.Run(ctx, args)
 		}}
 	// The default template lists the global flags, but Run parses its own.
 	cmd.SetUsageTemplate("Usage:\n  {{.UseLine}}\n\nExamples:\n{{.Example}}\n")
@@ -322,17 +310,10 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 			next = "write all flags first, then --, and then the arguments with the negative number"
 		}
 	}
-	switch {
-	case errors.As(err, new(applicationError)):
-	case p != nil: // the member has renamed Detail, because only it knows which parts are data
-		text = c.rename.Except(text, p.Detail)
-	default:
-		text = c.rename.Text(text)
-	}
 	if p != nil {
 		text = oneLine(text) // the text may contain a key with line breaks
 	}
-	next = oneLine(c.rename.Text(cmp.Or(next, cmd.CommandPath()+" --help")))
+	next = oneLine(cmp.Or(next, cmd.CommandPath()+" --help"))
 	c.say("Error: %s: %s", cmd.CommandPath(), text)
 	if why != "" {
 		c.say("Why:   %s", why)

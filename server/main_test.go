@@ -8,34 +8,20 @@ import (
 	"chainmail/actor"
 )
 
-// A program with another name speaks of itself by that name, also in hints of the API.
+// A program with another name speaks of itself by that name. Hints always say "cluster".
 func TestNameOfTheProgram(t *testing.T) {
 	for _, x := range []struct {
 		args, says string
 	}{
-		{"config show nothing", "Next:  shop config example\n"},
+		{"config show nothing", "Next:  cluster config example\n"},
 		{"version", "shop (no version), built with Chainmail " + Version},
-		{"tls cert a --dir " + t.TempDir(), "create one with: shop tls ca\n"},
+		{"tls cert a --dir " + t.TempDir(), "create one with: cluster tls ca\n"},
 		{"--help", "\n  shop [command]\n"},
 	} {
 		var out bytes.Buffer
 		newCLI("shop", Program{}, nil, &out, &out).run(t.Context(), strings.Fields(x.args))
 		if !strings.Contains(out.String(), x.says) {
 			t.Errorf("%s does not say %q: %s", x.args, x.says, &out)
-		}
-	}
-	c := newCLI("shop", Program{}, nil, nil, nil)
-	c.root()
-	for text, want := range map[string]string{
-		"cluster change plan --remove MEMBER; --accept pinned": "shop change plan --remove MEMBER; --accept pinned",
-		"see cluster --help":                 "see shop --help",
-		"does not support cluster version 2": "does not support cluster version 2",
-		"run my-cluster status":              "run my-cluster status",
-		"Cluster exists already":             "Cluster exists already",
-		"with a certificate of this cluster": "with a certificate of this cluster",
-	} {
-		if got := c.rename.Text(text); got != want {
-			t.Errorf("%q becomes %q", text, got)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func (a *agent) setUpApplication(ctx context.Context) error {
 	}
 	routes := http.NewServeMux()
 	if err := a.program.Setup(ctx, a.node, routes); err != nil {
-		return fromApplication(err)
+		return err
 	}
 	if a.cfg.PublicAddr == "" {
 		a.log.Warn("routes of the application are not served; to serve them, set public_addr or --public-addr")

@@ -41,7 +41,7 @@ func statusCmd(c *cli) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := c.Print(s, func(w io.Writer) { statusTable(c.rename.Writer(w), s) }); err != nil {
+		if err := c.Print(s, func(w io.Writer) { statusTable(w, s) }); err != nil {
 			return err
 		}
 		return firstProblem(s)

@@ -39,7 +39,7 @@ func (a *agent) notifyReady(ctx context.Context) {
 	ticker := time.NewTicker(watchdogInterval)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
-		waits := a.rename.Text(firstFailed(a.node.Admin().Ready(ctx)))
+		waits := firstFailed(a.node.Admin().Ready(ctx))
 		state := "WATCHDOG=1\nSTATUS=" + cmp.Or(oneLine(waits), "ready")
 		if waits == "" {
 			state += "\nREADY=1"

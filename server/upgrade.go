@@ -22,7 +22,7 @@ func upgradeStatusCmd(c *cli) *cobra.Command {
 	cmd := newCommand("status", cobra.NoArgs, "Show the version of the cluster, the members' programs, and what prevents a newer version")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
 		u, err := api.GetUpgrade.Call(ctx, cl, nil)
-		return c.printResult(u, err, func(w io.Writer) { upgradeTable(c.rename.Writer(w), u) })
+		return c.printResult(u, err, func(w io.Writer) { upgradeTable(w, u) })
 	})
 	return cmd
 }
@@ -50,7 +50,7 @@ func upgradeFinalizeCmd(c *cli) *cobra.Command {
 		ctx, done := c.afterConfirm(ctx)
 		defer done()
 		u, err = api.FinalizeUpgrade.Call(ctx, cl, nil)
-		return c.printResult(u, err, func(w io.Writer) { upgradeTable(c.rename.Writer(w), u) })
+		return c.printResult(u, err, func(w io.Writer) { upgradeTable(w, u) })
 	})
 	return cmd
 }
@@ -63,7 +63,7 @@ func (c *cli) finalizeSchema(ctx context.Context, cl *api.Client, typ string) er
 	ctx, done := c.afterConfirm(ctx)
 	defer done()
 	u, err := api.FinalizeUpgrade.Query(url.Values{"type": {typ}}).Call(ctx, cl, nil)
-	return c.printResult(u, err, func(w io.Writer) { upgradeTable(c.rename.Writer(w), u) })
+	return c.printResult(u, err, func(w io.Writer) { upgradeTable(w, u) })
 }
 
 func upgradeTable(w io.Writer, u membership.UpgradeStatus) {

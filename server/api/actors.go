@@ -21,11 +21,10 @@ import (
 
 // actorHandlers serves the routes that call, watch, list, save and restore actors.
 type actorHandlers struct {
-	node   *chainmail.Node
-	rename Renamer
-	types  *catalog
-	auth   *authorizer
-	long   *longRequests
+	node  *chainmail.Node
+	types *catalog
+	auth  *authorizer
+	long  *longRequests
 }
 
 // ask serves an HTTP request that calls a method of an actor, and replies with the answer.
@@ -181,11 +180,7 @@ func (h *actorHandlers) explain(_ context.Context, r *http.Request, _ NoBody) ([
 	if typ := r.PathValue("type"); !h.types.has(typ) {
 		return nil, h.types.unknownType(typ)
 	}
-	e, err := h.node.Admin().Explain(r.Context(), r.PathValue("type"), r.PathValue("key"))
-	if err != nil {
-		return nil, err
-	}
-	return renameEach(h.rename, e, func(x *admin.Explanation) *string { return &x.Why }), nil
+	return h.node.Admin().Explain(r.Context(), r.PathValue("type"), r.PathValue("key"))
 }
 
 // Name carries the name of a key in JSON without loss, even if it is not valid UTF-8.

@@ -142,7 +142,7 @@ func (h *clusterHandlers) statusNow(ctx context.Context, activity admin.Overview
 	}
 	out.Problems = problemsOf(facts{Status: out, placement: p, activity: activity,
 		noLeader: noLeader, awaitsVote: h.coord.AwaitsVote()})
-	return h.opt.Rename.status(out)
+	return out
 }
 
 // AwayMembers returns the IDs for Status.Away.
@@ -213,7 +213,7 @@ func (h *clusterHandlers) readyz(w http.ResponseWriter, r *http.Request) error {
 	if status == http.StatusOK && !r.URL.Query().Has("verbose") {
 		text = "ok\n"
 	}
-	fmt.Fprint(w, h.opt.Rename.Text(text))
+	fmt.Fprint(w, text)
 	return nil
 }
 
@@ -226,7 +226,7 @@ func (h *clusterHandlers) metrics(w http.ResponseWriter, r *http.Request) error 
 }
 
 func (h *clusterHandlers) members(_ context.Context, r *http.Request, _ NoBody) ([]admin.MemberStatus, error) {
-	return h.opt.Rename.members(h.node.Admin().Members(r.Context())), nil
+	return h.node.Admin().Members(r.Context()), nil
 }
 
 // StopVerdict tells whether members may stop now.
@@ -245,7 +245,7 @@ func (h *clusterHandlers) mayStop(ctx context.Context, r *http.Request, _ NoBody
 		return StopVerdict{}, problem("not-ready", "member %s has had no time to ask the others", h.node.ID())
 	}
 	if err != nil {
-		return StopVerdict{Members: ids, Obstacle: h.opt.Rename.Text(err.Error()), Permanent: errors.Is(err, chainmail.ErrRefused)}, nil
+		return StopVerdict{Members: ids, Obstacle: err.Error(), Permanent: errors.Is(err, chainmail.ErrRefused)}, nil
 	}
 	return StopVerdict{MayStop: true, Members: ids}, nil
 }
@@ -400,7 +400,6 @@ func (h *clusterHandlers) plan(ctx context.Context, _ *http.Request, q admin.Cha
 	if err != nil {
 		return admin.ChangePlan{}, err
 	}
-	p.Checks = renameEach(h.opt.Rename, p.Checks, func(x *admin.PlanCheck) *string { return &x.Why })
 	return p, nil
 }
 
@@ -427,8 +426,7 @@ func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
 
 func (h *clusterHandlers) progress(ctx context.Context, r *http.Request, _ NoBody) (admin.ChangeProgress, error) {
 	id := changeRef(r.PathValue("id"))
-	p, err := h.node.Coordinator().Progress(ctx, id)
-	return h.opt.Rename.progress(p), err
+	return h.node.Coordinator().Progress(ctx, id)
 }
 
 // steer pauses, resumes or aborts a change: POST /v1/changes/{id}:pause and so on.

@@ -88,7 +88,7 @@ func (h *clusterHandlers) overview(_ context.Context, r *http.Request, _ NoBody)
 
 func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {
 	all, err := h.node.Admin().Overview(ctx)
-	out := Overview{Status: h.statusNow(ctx, all), Overview: h.opt.Rename.overview(all),
+	out := Overview{Status: h.statusNow(ctx, all), Overview: all,
 		Types: h.types.typeNames(), Workflows: h.types.workflows(), Topics: h.types.topics()}
 	out.Health = out.Status.summary()
 	return out, err

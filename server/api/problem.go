@@ -30,7 +30,6 @@ type Problem struct {
 	Expired        bool    `json:"expired,omitempty"` // the dedup table no longer has the outcome, so a retry is useless
 	Silent         bool    `json:"-"`                 // set by the client if the member did not answer before the deadline
 
-	userData string // the part of Detail that Renamer must keep; set only on the server
 }
 
 func (p *Problem) Error() string { return p.Detail }
@@ -137,14 +136,9 @@ func problemOf(err error) *Problem {
 		if call.AppCode >= protocol.AppListed {
 			p.ErrorCode = new(call.AppCode - protocol.AppListed)
 		}
-		p.userData = call.Type + "/" + call.Key
-		// A handler can return an error of any class. AppUnavailable arises before it runs.
-		if call.Class == rpc.ErrFailed || call.AppCode != 0 && call.AppCode != protocol.AppUnavailable {
-			p.userData = p.Detail
-		}
 		arg := call.Key
 		if strings.Contains(arg, " ") {
-			arg = fmt.Sprintf("%q", arg) // for the shell, and for Renamer
+			arg = fmt.Sprintf("%q", arg) // for the shell
 		}
 		p.Hint = strings.NewReplacer("TYPE", call.Type, "KEY", arg).Replace(p.Hint)
 		return p

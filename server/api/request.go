@@ -179,3 +179,16 @@ func limitParam(r *http.Request) int {
 	const defaultLimit = 100
 	return int(min(max(uintParam(r, "limit", defaultLimit), 1), calls.MaxListItems))
 }
+
+// mapSlice returns the results of applying f to each element of list. A nil list stays nil, which is
+// null in JSON.
+func mapSlice[A, B any](list []A, f func(A) B) []B {
+	if list == nil {
+		return nil
+	}
+	out := make([]B, len(list))
+	for i, a := range list {
+		out[i] = f(a)
+	}
+	return out
+}

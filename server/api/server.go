@@ -27,7 +27,6 @@ type Options struct {
 	Cluster string
 	Metrics prometheus.Gatherer // served at /metrics; may be nil
 	Leave   func()              // called once the removal of this member is submitted, maybe more than once
-	Rename  Renamer             // puts the name of the binary into hints
 	Hosts   []string            // accepted Host headers besides loopback names, normalized by HostName
 	// Certificate returns the member's certificate, whose names are accepted in addition to Hosts.
 	// It is nil without TLS.
@@ -68,18 +67,18 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 	coord, types := coordinator.Of(node), newCatalog(node)
 	auth := &authorizer{node: node, opt: opt, types: types}
 	auth.grants.Store(&opt.Grants)
-	long := &longRequests{node: node, coord: coord, auth: auth, rename: opt.Rename, closed: make(chan struct{})}
+	long := &longRequests{node: node, coord: coord, auth: auth, closed: make(chan struct{})}
 	long.budget = &member.Of(node).Caller.Budget
 	s := &Server{
 		node: node, coord: coord, auth: auth, long: long,
 		cluster: &clusterHandlers{node: node, coord: coord, types: types, opt: opt, auth: auth, long: long},
-		actors:  &actorHandlers{node: node, types: types, auth: auth, long: long, rename: opt.Rename},
+		actors:  &actorHandlers{node: node, types: types, auth: auth, long: long},
 		routes:  routes, mux: http.NewServeMux(),
 	}
 	for _, r := range routes {
 		h := http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			if err := s.serve(r, w, q); err != nil {
-				writeProblem(w, opt.Rename.problem(err))
+				writeProblem(w, err)
 			}
 		})
 		if prefix, rest, hasKey := strings.Cut(r.pattern, "{type}/{key"); hasKey {
@@ -93,7 +92,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 }
 
 func (s *Server) unknownPath(w http.ResponseWriter, r *http.Request) {
-	writeProblem(w, s.cluster.opt.Rename.problem(problem("unknown-path", "%s is not part of this API", requestLine(r))))
+	writeProblem(w, problem("unknown-path", "%s is not part of this API", requestLine(r)))
 }
 
 // isLeaving reports whether the server is closed or the member is leaving. Each response then closes

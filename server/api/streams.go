@@ -30,7 +30,7 @@ func (s *stream) sendEvents(r *http.Request, events iter.Seq2[string, error]) er
 		return s.write([]byte(text), func(part []byte) bool { return flush(w, part) })
 	}
 	sendProblem := func(err error) {
-		text, _ := json.Marshal(l.rename.problem(err)) // a problem can always be encoded
+		text, _ := json.Marshal(problemOf(err)) // a problem can always be encoded
 		send(fmt.Sprintf("event: problem\ndata: %s\n\n", text))
 	}
 	for text, err := range events {

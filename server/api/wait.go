@@ -29,7 +29,6 @@ const (
 // limits their number, and ends them when the server closes.
 type longRequests struct {
 	node                   *chainmail.Node
-	rename                 Renamer
 	coord                  *coordinator.Coordinator // of node
 	auth                   *authorizer
 	clusterWaits, keyWaits waiters

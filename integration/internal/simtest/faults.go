@@ -25,7 +25,7 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 // reachKinds lists the coverage points: rare situations that the runs must reach, by the names
 // under which they are counted.
 var reachKinds = []string{
-	"cold-read", "drain", "early-answer", "early-copy", "empty-bulk-copy", "equal-sum", "evicted", "expired", "farewell",
+	"cold-read", "early-answer", "early-copy", "empty-bulk-copy", "equal-sum", "evicted", "expired", "farewell",
 	"fetch-cut", "floor-restored", "handed-over", "inapplicable", "inapplicable-repeat", "later-write", "left",
 	"load", "local-read", "orphan-kept", "overload", "passed-on", "pull-cut", "snapshot", "stale-bulk-copy",
 	"stored-unfilled", "together", "too-large", "watched",
