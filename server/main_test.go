@@ -15,7 +15,7 @@ func TestNameOfTheProgram(t *testing.T) {
 	}{
 		{"config show nothing", "Next:  cluster config example\n"},
 		{"version", "shop (no version), built with Chainmail " + Version},
-		{"tls cert a --dir " + t.TempDir(), "create one with: cluster tls ca\n"},
+		{"tls cert a --dir " + t.TempDir(), "create one with: cluster tls ca"},
 		{"--help", "\n  shop [command]\n"},
 	} {
 		var out bytes.Buffer

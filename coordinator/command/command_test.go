@@ -20,7 +20,7 @@ func TestEmptyListsDifferFromNil(t *testing.T) {
 		{Format: 1, Change: &membership.ChangeCommand{Members: []string{}}},
 		{Format: 1, Register: &membership.Register{}},
 		{Format: 1, Register: &membership.Register{Types: []membership.Type{}}},
-		{Format: 2, Delivery: &membership.DeliveryCommand{}},
+		{Format: 1, Delivery: &membership.DeliveryCommand{}},
 		{Format: 1, HoldBack: &membership.HeldBack{}},
 	} {
 		b, err := Encode(want)

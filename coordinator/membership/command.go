@@ -32,7 +32,7 @@ type Command struct {
 	Unregister  *Unregister
 	Pins        []Pin
 	Upgrade     *Upgrade         `json:",omitempty"`
-	Delivery    *DeliveryCommand `json:",omitempty" since:"2"`
+	Delivery    *DeliveryCommand `json:",omitempty"`
 }
 
 // Init names the cluster and sets the parameters of its ring. Only the first Init takes effect.
@@ -162,11 +162,11 @@ type Unregister struct {
 // set, it instead finalizes the rollout of that type's newest schema version.
 type Upgrade struct {
 	To   int
-	Type string `json:",omitempty" since:"2"`
+	Type string `json:",omitempty"`
 	// DropIndex, if set, is an index of Type to stop enforcing. Nothing is finalized then.
-	DropIndex string `json:",omitempty" since:"2"`
+	DropIndex string `json:",omitempty"`
 	// BuiltIndex, if set, is a unique index of Type that has all keys now. Nothing is finalized then.
-	BuiltIndex string `json:",omitempty" since:"2"`
+	BuiltIndex string `json:",omitempty"`
 }
 
 // Code classifies the result of a command.

@@ -9,24 +9,24 @@ import (
 // paused, and which backup snapshots are being taken. Package internal/actors/messages explains why
 // restores need a pause, and what keys do while a snapshot runs.
 type Delivery struct {
-	Paused    bool              `json:"paused,omitempty" since:"2"`
-	Resumed   uint64            `json:"resumed,omitempty" since:"2"` // version at which the last pause ended
-	Snapshots []RunningSnapshot `json:"snapshots,omitempty" since:"2"`
+	Paused    bool              `json:"paused,omitempty"`
+	Resumed   uint64            `json:"resumed,omitempty"` // version at which the last pause ended
+	Snapshots []RunningSnapshot `json:"snapshots,omitempty"`
 }
 
 // RunningSnapshot identifies a snapshot of the keys' states that is being taken for a backup. It
 // is unrelated to Raft's snapshots.
 type RunningSnapshot struct {
-	ID      string `json:"id,omitempty" since:"2"`      // chosen by whoever saves it
-	Version uint64 `json:"version,omitempty" since:"2"` // at which it began
-	Began   int64  `json:"began,omitempty" since:"2"`   // Unix time in milliseconds
+	ID      string `json:"id,omitempty"`      // chosen by whoever saves it
+	Version uint64 `json:"version,omitempty"` // at which it began
+	Began   int64  `json:"began,omitempty"`   // Unix time in milliseconds
 }
 
 // DeliveryCommand pauses or resumes the delivery of durable messages, or begins or ends a backup
 // snapshot. Exactly one field is set.
 type DeliveryCommand struct {
-	Pause, Resume              bool   `json:",omitempty" since:"2"`
-	BeginSnapshot, EndSnapshot string `json:",omitempty" since:"2"` // RunningSnapshot.ID
+	Pause, Resume              bool   `json:",omitempty"`
+	BeginSnapshot, EndSnapshot string `json:",omitempty"` // RunningSnapshot.ID
 }
 
 const (

@@ -28,9 +28,9 @@ const ClaimSuffix = ".unique"
 // Constraint is an index that is enforced. A unique index has one with and one without IsUnique, so
 // that its queries continue while its uniqueness is added or dropped.
 type Constraint struct {
-	Type     string `json:"type,omitempty" since:"2"`
-	Index    string `json:"index,omitempty" since:"2"`
-	IsUnique bool   `json:"unique,omitempty" since:"2"`
+	Type     string `json:"type,omitempty"`
+	Index    string `json:"index,omitempty"`
+	IsUnique bool   `json:"unique,omitempty"`
 }
 
 // constraints returns the constraints that t obeys.

@@ -81,14 +81,14 @@ type Placement struct {
 	// ClusterVersion decides which commands and fields may appear in the Raft log. 0 means 1, and
 	// occurs in state written by older binaries. See package upgrade.
 	ClusterVersion int      `json:"cluster_version,omitempty"`
-	Delivery       Delivery `json:"delivery,omitzero" since:"2"`
+	Delivery       Delivery `json:"delivery,omitzero"`
 	// Schemas maps an actor type to the schema version that members may write. Types at version 0
 	// are omitted.
-	Schemas map[string]int `json:"schemas,omitempty" since:"2"`
+	Schemas map[string]int `json:"schemas,omitempty"`
 	// Constraints lists the indexes that are enforced.
-	Constraints Constraints `json:"constraints,omitempty" since:"2"`
+	Constraints Constraints `json:"constraints,omitempty"`
 	// Building lists those of the unique constraints that may not cover all keys yet.
-	Building Constraints `json:"building,omitempty" since:"2"`
+	Building Constraints `json:"building,omitempty"`
 	// Shapes has the fields that may be stored, sorted by actor type.
 	Shapes []Shape `json:"shapes,omitempty"`
 }

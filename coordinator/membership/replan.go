@@ -38,9 +38,9 @@ func (p *draft) lostMember() bool {
 
 // memberCameBack reports whether a member of Base has come back up during the copy stage. That can
 // change the order of the steps: the step for another member that is still down may now come
-// first. It returns false at cluster version 1, because binaries of that version lack this check.
+// first.
 func (p *draft) memberCameBack() bool {
-	return p.Cluster() >= 2 && p.Stage == StageCopy &&
+	return p.Stage == StageCopy &&
 		slices.ContainsFunc(p.Base, func(m ring.Member) bool { return p.old.isDown(m.ID) && !p.isDown(m.ID) })
 }
 

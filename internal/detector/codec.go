@@ -24,7 +24,8 @@ const (
 //	Apart: number of members (2), then the length (1) and the id of each
 //	Yielding: the same
 //	Unsure: the same
-//	only if Seq is not 0: Start (8), Seq (8), and Degraded like the other lists
+//	Degraded: the same
+//	Start (8), Seq (8)
 func (r Report) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, r.Revision)
 	var flags byte
@@ -35,15 +36,11 @@ func (r Report) Append(dst []byte) []byte {
 		flags |= flagFull
 	}
 	dst = append(dst, flags)
-	for _, ids := range [][]string{r.Apart, r.Yielding, r.Unsure} {
+	for _, ids := range [][]string{r.Apart, r.Yielding, r.Unsure, r.Degraded} {
 		dst = appendList(dst, ids)
 	}
-	if r.Seq == 0 {
-		return dst
-	}
 	dst = binary.BigEndian.AppendUint64(dst, r.Start)
-	dst = binary.BigEndian.AppendUint64(dst, r.Seq)
-	return appendList(dst, r.Degraded)
+	return binary.BigEndian.AppendUint64(dst, r.Seq)
 }
 
 func appendList(dst []byte, ids []string) []byte {
@@ -65,22 +62,17 @@ func Parse(b []byte) (r Report, err error) {
 	r.Hangs = b[8]&flagHangs != 0
 	r.Full = b[8]&flagFull != 0
 	b = b[9:]
-	for _, ids := range []*[]string{&r.Apart, &r.Yielding, &r.Unsure} {
+	for _, ids := range []*[]string{&r.Apart, &r.Yielding, &r.Unsure, &r.Degraded} {
 		*ids, b, err = parseList(b)
 		if err != nil {
 			return Report{}, err
 		}
 	}
-	if len(b) >= 16 && binary.BigEndian.Uint64(b[8:]) != 0 {
-		r.Start, r.Seq = binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])
-		r.Degraded, b, err = parseList(b[16:])
-		if err != nil {
-			return Report{}, err
-		}
+	if len(b) != 16 {
+		return Report{}, fmt.Errorf("%d bytes follow the lists of the report, want 16: %w", len(b), ErrReport)
 	}
-	if len(b) > 0 {
-		return Report{}, fmt.Errorf("%d bytes follow the report: %w", len(b), ErrReport)
-	}
+	r.Start = binary.BigEndian.Uint64(b)
+	r.Seq = binary.BigEndian.Uint64(b[8:])
 	return r, nil
 }
 

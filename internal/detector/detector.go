@@ -33,8 +33,6 @@ type Report struct {
 	Yielding []string // members that should own keys only if no other member can
 	Unsure   []string // members that have neither answered nor timed out yet
 
-	// The remaining fields require cluster version 2. Seq is 0 in a report without them.
-
 	// Start identifies the sender's process, and Seq orders that process's reports. Reports travel
 	// on two connections, so they can be reordered. Applying a stale one would briefly move keys
 	// back to another owner.
@@ -360,7 +358,7 @@ func (d *Detector) Reached(id string) (since time.Time, reached bool) {
 // timed out yet, or if its last report came from a different process.
 func (d *Detector) Unsure(id string, start uint64) bool {
 	p := d.byID[id]
-	return p == nil || p.unsure() || p.told.Seq != 0 && p.told.Start != start
+	return p == nil || p.unsure() || p.heard && p.told.Start != start
 }
 
 func (p *peer) unsure() bool { return !p.lost && !p.sure }

@@ -369,20 +369,16 @@ func TestReport(t *testing.T) {
 			t.Error("a byte behind a report is not noticed")
 		}
 	}
-	withoutSeq := Report{7, true, true, []string{"a"}, []string{"bc"}, []string{"d"}, 0, 0, nil}
-	if got := fmt.Sprintf("%x", withoutSeq.Append(nil)); got != "00000000000000070300010161000102626300010164" {
-		t.Errorf("the bytes of a report changed: %s", got)
-	}
-	degraded := Report{Revision: 7, Start: 1, Seq: 2, Degraded: []string{"e"}}
+	degraded := Report{7, true, true, []string{"a"}, []string{"bc"}, []string{"d"}, 1, 2, []string{"e"}}
 	b := degraded.Append(nil)
-	want := "0000000000000007" + "00000000000000" + "0000000000000001" + "0000000000000002" + "00010165"
+	want := "0000000000000007" + "03" + "00010161" + "0001026263" + "00010164" + "00010165" + "0000000000000001" + "0000000000000002"
 	if got := fmt.Sprintf("%x", b); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if got, err := Parse(b); err != nil || !reflect.DeepEqual(got, degraded) {
 		t.Errorf("got %+v, %v, want %+v", got, err, degraded)
 	}
-	for n := len(Report{}.Append(nil)) + 1; n < len(b); n++ {
+	for n := range len(b) {
 		if _, err := Parse(b[:n]); err == nil {
 			t.Errorf("%d of %d bytes are taken for a report", n, len(b))
 		}

@@ -40,7 +40,6 @@ type reachability struct {
 	members     []string        // members that get heartbeats
 	gone        map[string]bool // members that no member reaches
 	unreachable map[string]bool // members that this member does not reach
-	cluster     int             // cluster version, which selects the format of reports
 
 	unconfirmed []string // see detector.Detector.Unconfirmed
 }
@@ -124,7 +123,6 @@ func (r *reachability) watch(p *membership.Placement) {
 		r.d.SetYielding(yielding)
 		r.d.Watch(now, p.Revision, ids)
 		r.d.SetEligible(now, eligible)
-		r.cluster = p.Cluster()
 		r.members = ids
 		left := func(id string, _ bool) bool { return !slices.Contains(ids, id) }
 		maps.DeleteFunc(r.gone, left)
@@ -198,11 +196,7 @@ func (r *reachability) review() (dropped []string, changed bool) {
 func (r *reachability) Tell() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	report := r.d.Report(r.revision.Load())
-	if r.cluster < 2 { // binaries that support only cluster version 1 cannot parse the newer fields
-		report.Seq = 0
-	}
-	return report.Append(nil)
+	return r.d.Report(r.revision.Load()).Append(nil)
 }
 
 func (r *reachability) Asked(member string) {

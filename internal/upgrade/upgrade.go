@@ -12,8 +12,7 @@ import "chainmail/admin"
 //
 // To use a new command, field or message, add a version here. CONTRIBUTING.md has the steps.
 var Features = []string{
-	1: "upgrades of one member after the other",
-	2: "consistent snapshots",
+	1: "the features of the first release",
 }
 
 // oldest is the lowest cluster version that this binary supports. It may be raised once no cluster
