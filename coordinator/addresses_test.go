@@ -97,7 +97,7 @@ func TestStrayProcessAtOldAddress(t *testing.T) {
 		for _, id := range []string{"a", "b"} {
 			defer c.strayAt(id, addrOf(id)).Close()
 		}
-		c.eventually("there is a leader", c.members["a"].Led)
+		c.eventually("there is a leader", c.members["a"].HasLeader)
 	})
 }
 

@@ -43,8 +43,8 @@ func TestVirtualTwinAtLeaderThatIsBehind(t *testing.T) {
 		c.grown(names(3)...)
 		l, id := c.leader(), c.follower().id
 		c.net.isolate(addrOf(id))
-		twin := claimRequest{ID: id, Address: "stray.test:1", Process: "twin", Empty: true}
-		for _, kind := range []uint8{RequestClaim.Kind, RequestJoin.Kind} {
+		twin := idRequest{ID: id, Address: "stray.test:1", Process: "twin", Empty: true}
+		for _, kind := range []uint8{RequestID.Kind, RequestJoin.Kind} {
 			q := msgpack.Marshal(joinRequest{twin, l.cfg.ClusterName, ""})
 			var err error
 			l.behind(&membership.Placement{}, func() { _, err = l.mux.Answer(c.ctx, kind, q) })
@@ -61,7 +61,7 @@ func TestVirtualWipedVoterAtLeaderThatIsBehind(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown(names(3)...)
 		l, wiped := c.leader(), c.follower()
-		q := joinRequest{wiped.newClaimRequest(), l.cfg.ClusterName, ""}
+		q := joinRequest{wiped.newIDRequest(), l.cfg.ClusterName, ""}
 		q.Empty = true
 		wiped.kill()
 		c.forget(wiped.id)

@@ -227,7 +227,7 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 		}
 		last = fmt.Errorf("%s: %w", addr, ErrNoLeader)
 		for range 2 { // follow one redirect to the leader
-			s, err := RequestJoin.Call(ctx, c.at(addr), joinRequest{c.newClaimRequest(), c.cfg.ClusterName, clusterID})
+			s, err := RequestJoin.Call(ctx, c.at(addr), joinRequest{c.newIDRequest(), c.cfg.ClusterName, clusterID})
 			if err != nil {
 				last = err
 				break
@@ -312,13 +312,13 @@ func (c *requestHandler) admit(ctx context.Context, q joinRequest) (Status, erro
 	if x := q.Store; len(x.Starts) > 0 && c.Placement().Verdict(x) != membership.MayRun {
 		return Status{}, fmt.Errorf("member %s, incarnation %x, start %x: %w", q.ID, x.Incarnation, x.Start, ErrRemoved)
 	}
-	if err := c.checkDuplicateProcess(ctx, q.claimRequest); err != nil {
+	if err := c.checkDuplicateProcess(ctx, q.idRequest); err != nil {
 		return Status{}, err
 	}
 	if err := c.checkAdvertisedAddress(ctx, q.ID, q.Address); err != nil {
 		return Status{}, err
 	}
-	if err := c.checkClusterVersion(q.claimRequest); err != nil {
+	if err := c.checkClusterVersion(q.idRequest); err != nil {
 		return Status{}, err
 	}
 	if err := c.addServer(q); err != nil {
@@ -410,7 +410,7 @@ func (c *Coordinator) findCluster() {
 // new entries. For a member that is still in the group, the request has no effect.
 func (c *Coordinator) rejoin() {
 	for c.sleep(c.ctx, c.cfg.joinInterval()) == nil {
-		if c.Led() {
+		if c.HasLeader() {
 			continue
 		}
 		ctx, done := context.WithTimeout(c.ctx, joinTimeout)

@@ -222,7 +222,7 @@ func TestJoinOfAnotherCluster(t *testing.T) {
 		if err := x.Join(c.ctx, addrs("nobody")); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("join of nobody: %v", err)
 		}
-		q := joinRequest{claimRequest{ID: "y", Address: addrOf("a"), Process: "p", Empty: true}, "test", ""}
+		q := joinRequest{idRequest{ID: "y", Address: addrOf("a"), Process: "p", Empty: true}, "test", ""}
 		_, err := c.members["a"].admit(c.ctx, q)
 		if !errors.Is(err, ErrAddress) || ErrorOf(ErrorCode(err)) != ErrAddress || !strings.Contains(err.Error(), "belongs to member a") {
 			t.Errorf("join with an address that is taken: %v", err)

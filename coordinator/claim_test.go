@@ -64,7 +64,7 @@ func TestStrayProcessWithoutLeader(t *testing.T) {
 		before := a.servers()
 		c.net.isolate(addrOf("b"))
 		c.net.isolate(addrOf("c"))
-		c.eventually("there is no leader", func() bool { return !a.Led() })
+		c.eventually("there is no leader", func() bool { return !a.HasLeader() })
 		x := c.stray("b")
 		defer x.Close()
 		c.eventually("a finds the process", func() bool { return slices.Contains(a.search(c.ctx), x.cfg.Self.Address) })
@@ -125,7 +125,7 @@ func TestLateJoinRequest(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := founded(t, "a", "b", "c")
 		m := c.follower()
-		q := joinRequest{claimRequest: m.newClaimRequest(), ClusterName: "test"}
+		q := joinRequest{idRequest: m.newIDRequest(), ClusterName: "test"}
 		q.Empty = true
 		if _, err := c.leader().admit(c.ctx, q); err != nil || !c.hasVote(m.id) {
 			t.Errorf("while it runs: %v, the voters are %v", err, c.votes())

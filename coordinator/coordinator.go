@@ -39,7 +39,7 @@ type Coordinator struct {
 	*discovery
 	*proposer
 	*rpcFilter
-	*comparison
+	*divergenceCheck
 	*fetcher
 	*leader
 	*requestHandler
@@ -126,11 +126,11 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	d.resolved.Store(&seeds{addrs: slices.DeleteFunc(slices.Clone(cfg.RetryJoin), isName)})
 	c := &Coordinator{local: l, discovery: d, proposer: &proposer{local: l, discovery: d},
 		rpcFilter: &rpcFilter{l, d}, fetcher: &fetcher{local: l, discovery: d}, closed: make(chan struct{})}
-	c.comparison = &comparison{local: l, discovery: d, suspect: make(chan uint64, 1),
+	c.divergenceCheck = &divergenceCheck{local: l, discovery: d, suspect: make(chan uint64, 1),
 		failed: make(chan struct{}), end: c.Close}
 	c.leader = &leader{local: l, discovery: d, proposer: c.proposer, nudge: make(chan struct{}, 1)}
 	c.requestHandler = &requestHandler{local: l, discovery: d, proposer: c.proposer,
-		comparison: c.comparison, fetcher: c.fetcher, leader: c.leader}
+		divergenceCheck: c.divergenceCheck, fetcher: c.fetcher, leader: c.leader}
 	c.addHandlers()
 	c.health.init(l)
 	c.wg.Go(c.accept)
@@ -202,7 +202,7 @@ func (c *local) handOverLeadership(ctx context.Context) {
 	ctx, end := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer end()
 	c.transferLeadership(ctx)
-	for !c.Led() && c.sleep(ctx, retryPause/10) == nil {
+	for !c.HasLeader() && c.sleep(ctx, retryPause/10) == nil {
 	}
 }
 
@@ -358,8 +358,8 @@ func (s Status) hasVoter(id string) bool {
 // IsLeader reports whether this member is the Raft leader.
 func (c *local) IsLeader() bool { return c.raft.State() == raft.Leader }
 
-// Led reports whether this member knows a leader, which may be itself.
-func (c *local) Led() bool {
+// HasLeader reports whether this member knows a leader, which may be itself.
+func (c *local) HasLeader() bool {
 	addr, _ := c.raft.LeaderWithID()
 	return addr != ""
 }

@@ -19,9 +19,9 @@ import (
 // revision. If they differ, both collect the digests of all members, and a member in the minority
 // stops.
 
-// comparison detects whether this member's placement has diverged from the others'. It also stops
+// divergenceCheck detects whether this member's placement has diverged from the others'. It also stops
 // the member after any fatal error; see fail.
-type comparison struct {
+type divergenceCheck struct {
 	*local
 	*discovery
 	suspect  chan uint64 // capacity 1: a revision at which another member's digest differs
@@ -33,7 +33,7 @@ type comparison struct {
 
 // compareInterval returns how often this member compares the digest of its placement with the
 // leader's: every 5 seconds with the default heartbeat.
-func (c *comparison) compareInterval() time.Duration { return c.cfg.Heartbeat * 5 / 2 }
+func (c *divergenceCheck) compareInterval() time.Duration { return c.cfg.Heartbeat * 5 / 2 }
 
 // digestRequest asks a member for the digest of its placement at a revision, to detect whether the
 // two members have diverged.
@@ -58,7 +58,7 @@ type digestAnswer struct {
 
 // digestHere returns the digest of this member's placement and rings at a revision, for comparison
 // with other members. If it has not reached that revision yet, it uses its newest one.
-func (c *comparison) digestHere(revision uint64) digestAnswer {
+func (c *divergenceCheck) digestHere(revision uint64) digestAnswer {
 	out := digestAnswer{Member: c.cfg.Self.ID}
 	if p := c.fsm.at(revision); p != nil {
 		out.Known = true
@@ -75,7 +75,7 @@ func (c *comparison) digestHere(revision uint64) digestAnswer {
 // answerDigest returns the digest of this member's placement to another member that checks for
 // divergence. If the digests differ, this member investigates too, because it may be the broken
 // one.
-func (c *comparison) answerDigest(_ context.Context, q digestRequest) (digestAnswer, error) {
+func (c *divergenceCheck) answerDigest(_ context.Context, q digestRequest) (digestAnswer, error) {
 	if q.ClusterID != c.Placement().ClusterID {
 		return digestAnswer{Member: c.cfg.Self.ID}, nil
 	}
@@ -88,7 +88,7 @@ func (c *comparison) answerDigest(_ context.Context, q digestRequest) (digestAns
 	return a, nil
 }
 
-func (c *comparison) requestDigestCount(revision uint64) {
+func (c *divergenceCheck) requestDigestCount(revision uint64) {
 	select {
 	case c.suspect <- revision:
 	default: // another revision is being checked
@@ -97,12 +97,12 @@ func (c *comparison) requestDigestCount(revision uint64) {
 
 // Suspect tells the coordinator that another member appears to have a different ring. The
 // coordinator compares digests in the background, and stops this member if it is in the minority.
-func (c *comparison) Suspect() { c.requestDigestCount(c.Placement().Revision) }
+func (c *divergenceCheck) Suspect() { c.requestDigestCount(c.Placement().Revision) }
 
 // compare is the loop that detects whether this member's placement has diverged, by comparing its
 // digest with the leader's. After a mismatch, it collects the digests of all members. It also
 // stops a member whose Raft log was replaced by a recovery.
-func (c *comparison) compare() {
+func (c *divergenceCheck) compare() {
 	tick := time.NewTicker(c.compareInterval())
 	defer tick.Stop()
 	for {
@@ -130,7 +130,7 @@ func (c *comparison) compare() {
 
 // compareWithLeader returns a revision at which the leader's placement differs from this member's,
 // or 0 if none is known.
-func (c *comparison) compareWithLeader() uint64 {
+func (c *divergenceCheck) compareWithLeader() uint64 {
 	leader, _ := c.raft.LeaderWithID()
 	if leader == "" || string(leader) == c.cfg.Self.Address || c.Placement().ClusterID == "" {
 		return 0
@@ -149,12 +149,12 @@ func (c *comparison) compareWithLeader() uint64 {
 	return mine.Revision
 }
 
-func (c *comparison) newDigestRequest(mine digestAnswer) digestRequest {
+func (c *divergenceCheck) newDigestRequest(mine digestAnswer) digestRequest {
 	return digestRequest{Member: mine.Member, ClusterID: c.Placement().ClusterID,
 		Revision: mine.Revision, Digest: mine.Digest}
 }
 
-func (c *comparison) askDigest(addr string, q digestRequest) (digestAnswer, error) {
+func (c *divergenceCheck) askDigest(addr string, q digestRequest) (digestAnswer, error) {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
 	return RequestDigest.Call(ctx, c.at(addr), q)
@@ -162,7 +162,7 @@ func (c *comparison) askDigest(addr string, q digestRequest) (digestAnswer, erro
 
 // countDigests finds out who is wrong after placements were found to differ at a revision. It asks
 // all members for their digests, and returns ErrDiverged if this member is in the minority.
-func (c *comparison) countDigests(revision uint64) error {
+func (c *divergenceCheck) countDigests(revision uint64) error {
 	mine := c.digestHere(revision)
 	if !mine.Known || mine.Revision != revision { // only equal revisions can be compared
 		return nil
@@ -182,7 +182,7 @@ func (c *comparison) countDigests(revision uint64) error {
 		}
 	}
 	_, leader := c.raft.LeaderWithID()
-	v := tallyDigests(mine.Member, string(leader), len(servers), have)
+	v := voteOnDigests(mine.Member, string(leader), len(servers), have)
 	text := fmt.Sprintf("member %s has digest %016x of placement version %d and its rings, revision %d; %s",
 		mine.Member, mine.Digest, mine.Version, revision, v.text)
 	if !v.differ {
@@ -201,24 +201,24 @@ func (c *comparison) countDigests(revision uint64) error {
 		"If it stops again, see \"When members disagree\" in docs/reference.md", text, ErrDiverged)
 }
 
-// digestTally is the result of comparing the members' placement digests: whether this member has
+// digestVote is the result of comparing the members' placement digests: whether this member has
 // diverged and must stop, and who has which digest.
-type digestTally struct {
+type digestVote struct {
 	differ   bool // some member has a different digest
 	diverged bool
 	text     string
 }
 
-// tallyDigests decides by majority whether the placement of one member (self) has diverged from the
+// voteOnDigests decides by majority whether the placement of one member (self) has diverged from the
 // others'. The map has the digests that were collected, by member, and n is the total number of
 // members. The member has diverged if more than half of all members agree on a different digest,
 // or exactly half including the leader.
-func tallyDigests(self, leader string, n int, have map[string]uint64) digestTally {
+func voteOnDigests(self, leader string, n int, have map[string]uint64) digestVote {
 	membersByDigest := map[uint64][]string{}
 	for m, d := range have {
 		membersByDigest[d] = append(membersByDigest[d], m)
 	}
-	var out digestTally
+	var out digestVote
 	var parts []string
 	for d, members := range membersByDigest {
 		slices.Sort(members)
@@ -248,7 +248,7 @@ func tallyDigests(self, leader string, n int, have map[string]uint64) digestTall
 }
 
 // fail stops this member permanently: it must not lead, vote or tell others where keys are.
-func (c *comparison) fail(err error) {
+func (c *divergenceCheck) fail(err error) {
 	c.failOnce.Do(func() {
 		c.failure = err
 		c.log.Error("this member stops", "member", c.cfg.Self.ID, "error", err)
@@ -263,7 +263,7 @@ const linkCheckInterval = 2 * time.Second
 
 // stopWhenBroken stops this member if a write to the Raft log fails, if its file is deleted, or if
 // the log contains something that only a newer binary can read.
-func (c *comparison) stopWhenBroken() {
+func (c *divergenceCheck) stopWhenBroken() {
 	tick := time.NewTicker(linkCheckInterval)
 	defer tick.Stop()
 	for {
@@ -299,10 +299,10 @@ func (c *local) unwritable(err error) error {
 
 // Failed returns a channel that is closed when this member has detected that it cannot continue.
 // The member then stops by itself, and Err returns the reason.
-func (c *comparison) Failed() <-chan struct{} { return c.failed }
+func (c *divergenceCheck) Failed() <-chan struct{} { return c.failed }
 
 // Err returns why this member has stopped, or nil if the channel of Failed is not closed yet.
-func (c *comparison) Err() error {
+func (c *divergenceCheck) Err() error {
 	select {
 	case <-c.failed:
 		return c.failure

@@ -39,7 +39,7 @@ func TestJudge(t *testing.T) {
 		"each of two other ones":     {"a", "a", 5, map[string]uint64{"a": 2, "b": 3, "c": 1, "d": 1, "e": 1}, true},
 		"three of five, two and one": {"c", "a", 5, map[string]uint64{"a": 2, "b": 2, "c": 1, "d": 3, "e": 3}, false},
 	} {
-		if v := tallyDigests(x.self, x.leader, x.n, x.have); v.diverged != x.odd {
+		if v := voteOnDigests(x.self, x.leader, x.n, x.have); v.diverged != x.odd {
 			t.Errorf("%s: odd %v, %s", name, v.diverged, v.text)
 		} else if alike := name == "all the same" || len(x.have) == 1; v.differ == alike {
 			t.Errorf("%s: differ %v, %s", name, v.differ, v.text)

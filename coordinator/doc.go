@@ -28,7 +28,7 @@
 //	  seeds.go, discovery.go          find the other members
 //	  bootstrap.go, founders.go,      form a cluster, or join one
 //	  reservation.go
-//	  identity.go, claim.go,          decide whether a process may run as its member
+//	  identity.go, idrequest.go,      decide whether a process may run as its member
 //	  verdict.go, register.go
 //	The leader's duties
 //	  lead.go, reports.go             advance the steps of a change

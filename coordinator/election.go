@@ -9,14 +9,14 @@ import (
 
 // Peers is a failure detector. It uses its own heartbeats, independently of Raft's.
 type Peers interface {
-	// Gone reports whether the given member is unreachable from all members, and since when.
-	Gone(member string) (since time.Time, gone bool)
+	// UnreachableByAll reports whether the given member is unreachable from all members, and since when.
+	UnreachableByAll(member string) (since time.Time, gone bool)
 	// Reached reports whether the given member is reachable from this one, and since when.
 	Reached(member string) (since time.Time, reached bool)
-	// Unsure reports whether the given member's reachability from this one is still unknown.
-	Unsure(member string) bool
-	// Apart reports whether the given member is known to be unreachable from this one.
-	Apart(member string) bool
+	// Unknown reports whether the given member's reachability from this one is still unknown.
+	Unknown(member string) bool
+	// Unreachable reports whether the given member is known to be unreachable from this one.
+	Unreachable(member string) bool
 	// FullDisks returns the members that report a full disk.
 	FullDisks() []string
 }
@@ -66,7 +66,7 @@ func (c *leader) campaignIfLeaderGone(now time.Time) {
 		s.term = t
 		s.termSeenAt = now
 	}
-	if _, gone := c.cfg.Peers.Gone(s.leader); !gone {
+	if _, gone := c.cfg.Peers.UnreachableByAll(s.leader); !gone {
 		s.goneSince = time.Time{}
 		return
 	}
@@ -115,7 +115,7 @@ func (c *leader) candidateRank(leader string) int {
 			continue
 		}
 		voters++
-		if _, gone := c.cfg.Peers.Gone(string(s.ID)); string(s.ID) != leader && !gone {
+		if _, gone := c.cfg.Peers.UnreachableByAll(string(s.ID)); string(s.ID) != leader && !gone {
 			ids = append(ids, string(s.ID))
 		}
 	}

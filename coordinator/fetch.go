@@ -90,7 +90,9 @@ func (c *fetcher) fetchSnapshot(ctx context.Context, after uint64) []byte {
 	return nil
 }
 
-func (c *local) isUnreachable(id string) bool { return c.cfg.Peers != nil && c.cfg.Peers.Apart(id) }
+func (c *local) isUnreachable(id string) bool {
+	return c.cfg.Peers != nil && c.cfg.Peers.Unreachable(id)
+}
 
 // IsPlacementSource reports whether a newer revision at the given member is a reason to fetch the placement. While
 // the leader is reachable, only its own is. Other followers often apply an entry a moment before this one.

@@ -152,7 +152,7 @@ func (h *health) down(id string, d time.Duration) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.c != nil && h.c.cfg.Peers != nil {
-		if since, gone := h.c.cfg.Peers.Gone(id); gone {
+		if since, gone := h.c.cfg.Peers.UnreachableByAll(id); gone {
 			// Also allow d after a registration, because the member gets its first heartbeat only
 			// after it has registered.
 			return time.Since(since) >= d && time.Since(h.registered[id]) >= d
@@ -175,9 +175,9 @@ func (h *health) down(id string, d time.Duration) bool {
 }
 
 // answers reports whether a member is known to be up. Config.Peers may start or stop monitoring
-// the member at any time, so answers checks Unsure both before and after it calls down.
+// the member at any time, so answers checks Unknown both before and after it calls down.
 func (h *health) answers(id string) bool {
-	isMonitored := func() bool { return h.c.cfg.Peers == nil || !h.c.cfg.Peers.Unsure(id) }
+	isMonitored := func() bool { return h.c.cfg.Peers == nil || !h.c.cfg.Peers.Unknown(id) }
 	if !isMonitored() || h.down(id, 0) {
 		return false
 	}

@@ -102,7 +102,7 @@ func TestNeverRegistered(t *testing.T) {
 		c.grown("a", "b", "c")
 		lead := c.leader()
 		c.net.host("stranger.test:1").serve(lead.Coordinator) // somebody answers there
-		q := msgpack.Marshal(joinRequest{claimRequest{ID: "stranger", Address: "stranger.test:1",
+		q := msgpack.Marshal(joinRequest{idRequest{ID: "stranger", Address: "stranger.test:1",
 			Process: "p", Empty: true, Supports: upgrade.Supported()}, lead.cfg.ClusterName, ""})
 		if _, err := lead.HandleRequest(c.ctx, "stranger", RequestJoin.Kind, q); err != nil || !c.lists("stranger") {
 			c.t.Fatalf("the stranger was not let in: %v", err)
@@ -230,7 +230,7 @@ func TestVirtualLeaderNeverHeardOf(t *testing.T) {
 				return c.start("x", func(cfg *Config) { production(cfg); cfg.DataDir, cfg.RetryJoin = dir, addrs(known...) })
 			}
 			away := start("a", "b", "c")
-			c.eventually("x follows", func() bool { return away.Placement().ClusterID != "" && away.Led() })
+			c.eventually("x follows", func() bool { return away.Placement().ClusterID != "" && away.HasLeader() })
 			away.kill()
 			c.forget("x")
 

@@ -205,7 +205,7 @@ func onlyCluster(members map[string]Status) (string, error) {
 // to the term of the current leader. It returns 0 if this member knows no leader, or if its log was
 // given up, because it must then reach the members of the new log.
 func (c *local) Generation() uint64 {
-	if !c.Led() || c.Placement().Version < c.cfg.MinVersion.Load() {
+	if !c.HasLeader() || c.Placement().Version < c.cfg.MinVersion.Load() {
 		return 0
 	}
 	return membership.Generation(c.raft.CurrentTerm())

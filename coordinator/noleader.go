@@ -13,7 +13,7 @@ const (
 )
 
 // noLeader tracks how long this member has been without a leader, in order to warn operators. Only
-// the leader loop uses it, except that Alone reads the stored explanation.
+// the leader loop uses it, except that NoLeaderReason reads the stored explanation.
 type noLeader struct {
 	since, warnedAt time.Time
 	why             atomic.Pointer[string]
@@ -23,7 +23,7 @@ type noLeader struct {
 // timeouts, and repeats it every noLeaderWarnInterval.
 func (c *leader) warnIfNoLeader(now time.Time) {
 	a := &c.noLeader
-	if c.Led() || c.raft.LastIndex() == 0 {
+	if c.HasLeader() || c.raft.LastIndex() == 0 {
 		a.since = time.Time{}
 		a.warnedAt = time.Time{}
 		a.why.Store(nil)
@@ -74,9 +74,9 @@ func (c *leader) explainNoLeader(d time.Duration) string {
 		why, strings.Join(silent, ", "))
 }
 
-// Alone returns an explanation for operators if this member has been without a leader for a long
+// NoLeaderReason returns an explanation for operators if this member has been without a leader for a long
 // time. It returns "" if there is a leader, or if it has been missing only briefly.
-func (c *leader) Alone() string {
+func (c *leader) NoLeaderReason() string {
 	if why := c.noLeader.why.Load(); why != nil {
 		return *why
 	}

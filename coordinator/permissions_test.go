@@ -58,12 +58,12 @@ func TestStrangersOnlyJoin(t *testing.T) {
 			refused("a command with "+reflect.TypeFor[membership.Command]().Field(i).Name, RequestPropose.Kind, encode(cmd))
 		}
 		for kind, q := range map[uint8]any{
-			RequestJoin.Kind:  joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default", ""},
-			RequestClaim.Kind: claimRequest{ID: "a"}, RequestVerdict.Kind: membership.Process{ID: "a"}} {
+			RequestJoin.Kind: joinRequest{idRequest{ID: "a", Address: "stranger.test:1"}, "default", ""},
+			RequestID.Kind:   idRequest{ID: "a"}, RequestVerdict.Kind: membership.Process{ID: "a"}} {
 			b := msgpack.Marshal(q)
 			refused("a request in the name of a", kind, b)
 		}
-		join := msgpack.Marshal(joinRequest{claimRequest{ID: "b", Address: addrOf("a")}, "default", ""})
+		join := msgpack.Marshal(joinRequest{idRequest{ID: "b", Address: addrOf("a")}, "default", ""})
 		if _, err := c.leader().HandleRequest(c.ctx, "a", RequestJoin.Kind, join); err == nil ||
 			!strings.Contains(err.Error(), "only from a member about itself") {
 			t.Errorf("a member joins as another one: %v", err)
@@ -89,7 +89,7 @@ func TestAddressesAreNotTaken(t *testing.T) {
 		t.Cleanup(func() { h.Close() })
 		c.start("x", nil)
 		for _, addr := range []string{addrOf("x"), "nowhere.test:1"} {
-			join := msgpack.Marshal(joinRequest{claimRequest{ID: "stranger",
+			join := msgpack.Marshal(joinRequest{idRequest{ID: "stranger",
 				Address: addr, Process: "p", Empty: true}, c.leader().cfg.ClusterName, ""})
 			m := membership.Member{ID: "stranger", Incarnation: 7, Address: addr, Weight: 1, Supports: upgrade.Supported()}
 			register, err := command.Encode(membership.Command{Register: &membership.Register{Member: m}})

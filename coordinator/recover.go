@@ -341,7 +341,7 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 				"look at a new plan, and run this again", r.Member, err)
 		}
 	}
-	for !c.Led() {
+	for !c.HasLeader() {
 		if err := c.sleep(ctx, retryPause); err != nil {
 			return membership.Recovery{}, fmt.Errorf("recover: the new log has no leader yet: %w: %w",
 				ErrNoLeader, err)
@@ -353,7 +353,7 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 // leaderless reports whether this member has been without a leader for long enough to accept a
 // recovered Raft log.
 func (c *local) leaderless() bool {
-	return !c.Led() && time.Since(c.raft.LastContact()) >= leaderlessFactor*c.cfg.Heartbeat
+	return !c.HasLeader() && time.Since(c.raft.LastContact()) >= leaderlessFactor*c.cfg.Heartbeat
 }
 
 // installNewLog replaces this member's Raft log with the one that a recovery has started.
@@ -432,7 +432,7 @@ func (c *requestHandler) installSnapshot(ctx context.Context, n newLog) error {
 
 // checkNotLeftOut returns ErrFormedAgain if the requester is a voter that the last recovery left
 // out, and still has the Raft log from before that recovery.
-func (c *requestHandler) checkNotLeftOut(q claimRequest) error {
+func (c *requestHandler) checkNotLeftOut(q idRequest) error {
 	r := c.Placement().Recovered
 	if r == nil || q.Empty || q.Recovered >= r.Version || !slices.Contains(r.Lost, q.ID) {
 		return nil
@@ -457,7 +457,7 @@ func leftOutError(id string) error {
 //     mistake, which an operator has to resolve. The transport reports that there are two logs.
 //
 // After a declared loss, each leader of the old log stops, so that its followers ask to rejoin.
-func (c *comparison) checkLogNotReplaced() error {
+func (c *divergenceCheck) checkLogNotReplaced() error {
 	if !hasVote(c.servers(), c.cfg.Self.ID) {
 		return nil
 	}
@@ -465,14 +465,14 @@ func (c *comparison) checkLogNotReplaced() error {
 		return leftOutError(c.cfg.Self.ID)
 	}
 	later, led := laterLog(c.cfg.Self.ID, c.Placement().Recovered, c.askVoters())
-	if later != nil && !led && !c.Led() && !c.hadLeader() {
+	if later != nil && !led && !c.HasLeader() && !c.hadLeader() {
 		return leftOutError(c.cfg.Self.ID)
 	}
 	return nil
 }
 
 // hadLeader reports whether this process has led, or has heard from a leader.
-func (c *comparison) hadLeader() bool { return c.raft.CommitIndex() > 0 }
+func (c *divergenceCheck) hadLeader() bool { return c.raft.CommitIndex() > 0 }
 
 // laterLog detects from the other voters' statuses whether the cluster was recovered without this
 // member. It returns a recovery that is newer than the one this member knows and that left it out,

@@ -261,8 +261,8 @@ func TestMistakenRecovery(t *testing.T) {
 		c.net.heal(addrOf("c"))
 		c.pass(10 * time.Minute)
 		for id, m := range c.members {
-			if m.Err() != nil || m.Placement().Recovered != nil || !m.Led() {
-				c.t.Errorf("%s: %v, recovered %+v, led %v", id, m.Err(), m.Placement().Recovered, m.Led())
+			if m.Err() != nil || m.Placement().Recovered != nil || !m.HasLeader() {
+				c.t.Errorf("%s: %v, recovered %+v, led %v", id, m.Err(), m.Placement().Recovered, m.HasLeader())
 			}
 		}
 		cut.close()

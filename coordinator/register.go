@@ -14,7 +14,7 @@ import (
 // ErrTaken if another process may run as this member, and a *Refusal if the log refuses this one.
 func (c *Coordinator) Register(ctx context.Context, x membership.Process) error {
 	c.self.Store(&x)
-	if err := c.claim(ctx); err != nil {
+	if err := c.requestID(ctx); err != nil {
 		return fmt.Errorf("register member %s: %w", x.ID, err)
 	}
 	q := membership.Register{Member: c.cfg.Self, Starts: x.Starts, ListedAt: x.ListedAt,

@@ -31,9 +31,9 @@ var (
 	RequestPlacement = peer.Request[peer.None, []byte]{Kind: 0x43, Name: "placement", From: peer.Anyone}
 	// RequestDigest compares the placements of two members.
 	RequestDigest = peer.Request[digestRequest, digestAnswer]{Kind: 0x44, Name: "digest", From: peer.Anyone}
-	// RequestClaim fails unless the leader lets a process use a member ID.
-	RequestClaim = peer.Request[claimRequest, peer.None]{
-		Kind: 0x45, Name: "claim", From: peer.Listed | peer.Subject, IsRateLimited: true}
+	// RequestID fails unless the leader lets a process use a member ID.
+	RequestID = peer.Request[idRequest, peer.None]{
+		Kind: 0x45, Name: "member ID", From: peer.Listed | peer.Subject, IsRateLimited: true}
 	// RequestVerdict asks any member whether a process may run.
 	RequestVerdict = peer.Request[VerdictRequest, VerdictAnswer]{
 		Kind: 0x46, Name: "verdict", From: peer.Listed | peer.Subject, IsRateLimited: true}
@@ -72,7 +72,7 @@ type RelayedRequest struct {
 // joinRequest asks the leader to add a process to the Raft group. A process without Raft state
 // takes no part in Raft until the leader has responded; see gate.
 type joinRequest struct {
-	claimRequest
+	idRequest
 	ClusterName string `json:"cluster_name"`
 	ClusterID   string `json:"cluster_id,omitempty"` // the cluster that it wants to join; "": any
 }
@@ -83,7 +83,7 @@ type requestHandler struct {
 	*local
 	*discovery
 	*proposer
-	*comparison
+	*divergenceCheck
 	*fetcher
 	*leader
 	mux     peer.Mux
@@ -96,7 +96,7 @@ func (c *requestHandler) addHandlers() {
 	RequestJoin.Handle(&c.mux, c.admit)
 	RequestPlacement.Handle(&c.mux, c.answerPlacement)
 	RequestDigest.Handle(&c.mux, c.answerDigest)
-	RequestClaim.Handle(&c.mux, c.answerClaim)
+	RequestID.Handle(&c.mux, c.grantID)
 	RequestVerdict.Handle(&c.mux, func(ctx context.Context, q VerdictRequest) (VerdictAnswer, error) { return c.judge(ctx, q), nil })
 	RequestRelay.Handle(&c.mux, c.relayToLeader)
 	RequestFetch.Handle(&c.mux, c.answerFetch)
@@ -177,8 +177,8 @@ func (c *requestHandler) answerPropose(ctx context.Context, b proposal) (r membe
 	return c.proposeAsLeader(ctx, b)
 }
 
-// answerClaim succeeds if the requester may run under its member ID.
-func (c *requestHandler) answerClaim(ctx context.Context, q claimRequest) (none peer.None, _ error) {
+// grantID succeeds if the requester may run under its member ID.
+func (c *requestHandler) grantID(ctx context.Context, q idRequest) (none peer.None, _ error) {
 	if !c.IsLeader() {
 		return none, ErrNotLeader
 	}

@@ -13,7 +13,7 @@ import (
 // sampleMessages returns a pointer to a request or an answer of each type.
 func sampleMessages() []any {
 	process := membership.Process{ID: "a", Incarnation: 1<<63 + 5, Starts: []uint64{1, 2}}
-	claim := claimRequest{ID: "a", Address: "a:1", Empty: true, Store: process}
+	claim := idRequest{ID: "a", Address: "a:1", Empty: true, Store: process}
 	servers := []Server{{ID: "a", Address: "a:1", Voter: true}, {ID: "b"}}
 	types := []membership.Type{{Name: "x", Methods: []string{"get"}}, {Name: "y", Methods: []string{"put"}}}
 	p := &membership.Placement{Stage: membership.StageCopy, Replicas: map[string]int{"": 3, "x": membership.Pinned},

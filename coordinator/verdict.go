@@ -124,7 +124,7 @@ func (c *local) judge(ctx context.Context, q VerdictRequest) VerdictAnswer {
 }
 
 // judgeRival returns Duplicate if another process with this member's ID must never get that ID. m
-// is this member's record. Otherwise the rival waits until this process has ended; see claim.
+// is this member's record. Otherwise the rival waits until this process has ended; see grantID.
 func (c *local) judgeRival(ctx context.Context, m membership.Member, rival membership.Process) membership.Verdict {
 	self := c.self.Load()
 	isListed := m.Incarnation == self.Incarnation && m.Start == self.Start

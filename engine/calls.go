@@ -170,7 +170,7 @@ func (e *Engine) input(q *protocol.Request, first time.Time, deadline protocol.T
 
 // workerOf returns the worker that is responsible for a call, and the shard of its key.
 func (e *Engine) workerOf(in *core.Call) (w *worker, shard int) {
-	shard = bits.TrailingZeros64(core.Takers(in, protocol.Shards))
+	shard = bits.TrailingZeros64(core.ShardsOf(in, protocol.Shards))
 	return e.workers[shard%len(e.workers)], shard
 }
 

@@ -151,7 +151,7 @@ func (w *worker) finish() {
 			in := w.local[w.localDone]
 			w.local[w.localDone] = nil
 			w.localDone++
-			w.step(bits.TrailingZeros64(core.Takers(in, protocol.Shards)), in)
+			w.step(bits.TrailingZeros64(core.ShardsOf(in, protocol.Shards)), in)
 		case w.localDone > 0:
 			w.local = w.local[:0]
 			w.localDone = 0

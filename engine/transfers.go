@@ -52,7 +52,7 @@ func isTransfer(b protocol.Body) bool {
 	switch b.(type) {
 	case *protocol.CopyRanges, *protocol.RangesCopied, *protocol.DiffRanges, *protocol.RangesDiffed,
 		*protocol.Fetch, *protocol.Fetched, *protocol.Compare, *protocol.Compared, *protocol.Offer, *protocol.Offered,
-		*protocol.Empty, *protocol.Emptied, *protocol.Purge, *protocol.LossCheck, *protocol.LossChecked:
+		*protocol.TombstoneCheck, *protocol.TombstoneChecked, *protocol.Purge, *protocol.LossCheck, *protocol.LossChecked:
 		return true
 	}
 	return false

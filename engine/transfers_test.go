@@ -131,7 +131,7 @@ func TestLossCheckTakesTheQueuesOfAllBackgroundRequests(t *testing.T) {
 		&protocol.LossCheck{}, &protocol.LossChecked{}, &protocol.CopyRanges{}, &protocol.RangesCopied{},
 		&protocol.DiffRanges{}, &protocol.RangesDiffed{}, &protocol.Fetch{}, &protocol.Fetched{},
 		&protocol.Compare{}, &protocol.Compared{}, &protocol.Offer{}, &protocol.Offered{},
-		&protocol.Empty{}, &protocol.Emptied{},
+		&protocol.TombstoneCheck{}, &protocol.TombstoneChecked{},
 	} {
 		if !isTransfer(b) || wire.LaneOf(b.Kind()) != wire.Bulk || wire.Together(b.Kind()) {
 			t.Errorf("%T takes another queue than transfers", b)

@@ -61,7 +61,7 @@ func newWorker(e *Engine, i, n int) *worker {
 
 // give passes an input to the cores that must process it, by queuing it for their workers.
 func (e *Engine) give(in core.Input) {
-	takers := core.Takers(in, protocol.Shards)
+	takers := core.ShardsOf(in, protocol.Shards)
 	for _, w := range e.workers {
 		if s := takers & w.shards; s != 0 {
 			w.enqueue(item{in: in, shards: s})
@@ -80,7 +80,7 @@ func (e *Engine) giveAll(ms []protocol.Message) {
 			}
 		}
 		if len(g.Msgs) > 0 {
-			w.enqueue(item{in: g, shards: core.Takers(g, protocol.Shards)})
+			w.enqueue(item{in: g, shards: core.ShardsOf(g, protocol.Shards)})
 		}
 	}
 }
@@ -105,7 +105,7 @@ func (w *worker) deliver(ms []protocol.Message) (refused []protocol.Message) {
 	if len(g.Msgs) == 0 {
 		return nil
 	}
-	if !w.in.offer(item{in: g, shards: core.Takers(g, protocol.Shards)}) {
+	if !w.in.offer(item{in: g, shards: core.ShardsOf(g, protocol.Shards)}) {
 		w.refused.Add(uint64(len(g.Msgs)))
 		return g.Msgs
 	}

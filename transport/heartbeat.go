@@ -17,22 +17,22 @@ import (
 // detector. Its methods are called concurrently. They must return quickly, because they delay the
 // answers to heartbeats.
 type HeartbeatHandler interface {
-	// Tell returns the payload for each heartbeat and for each answer to one.
-	Tell() []byte
-	// Asked is called before a heartbeat is sent.
-	Asked(member string)
-	// Answered is called when the answer to a heartbeat has arrived.
-	Answered(member string, told []byte)
-	// LanesChecked is called after Answered. isStalled reports that frames for the member have not
+	// Payload returns the payload for each heartbeat and for each answer to one.
+	Payload() []byte
+	// OnSend is called before a heartbeat is sent.
+	OnSend(member string)
+	// OnAnswer is called when the answer to a heartbeat has arrived.
+	OnAnswer(member string, payload []byte)
+	// OnLanesChecked is called after OnAnswer. isStalled reports that frames for the member have not
 	// arrived for some seconds, although its heartbeats were answered.
-	LanesChecked(member string, isStalled bool)
-	// Told is called with the payload of another member's heartbeat, or of an update that it sent
-	// between heartbeats (see Transport.Tell).
-	Told(member string, told []byte)
-	// Ended is called when the heartbeat connection to a member has ended or could not be opened.
+	OnLanesChecked(member string, isStalled bool)
+	// OnHeartbeat is called with the payload of another member's heartbeat, or of an update that it sent
+	// between heartbeats (see Transport.SendHeartbeats).
+	OnHeartbeat(member string, payload []byte)
+	// OnDisconnect is called when the heartbeat connection to a member has ended or could not be opened.
 	// dead reports that the member is known to be down: nothing listens at its address, or the
 	// process there takes no part in the cluster as that member.
-	Ended(member string, dead bool)
+	OnDisconnect(member string, dead bool)
 }
 
 const (
@@ -47,12 +47,12 @@ const (
 
 // heartbeatSender sends heartbeats to one member.
 type heartbeatSender struct {
-	t      *Transport
-	member string
-	ctx    context.Context
-	stop   context.CancelFunc
-	tell   chan struct{} // capacity 1; signals to send the payload now
-	redial chan struct{} // capacity 1; signals to shorten the backoff
+	t       *Transport
+	member  string
+	ctx     context.Context
+	stop    context.CancelFunc
+	sendNow chan struct{} // capacity 1; signals to send the payload now
+	redial  chan struct{} // capacity 1; signals to shorten the backoff
 
 	mu  sync.Mutex
 	raw net.Conn // nil: not connected
@@ -77,20 +77,20 @@ func (t *Transport) Watch(members []string) {
 		if t.heartbeats[id] != nil {
 			continue
 		}
-		w := &heartbeatSender{t: t, member: id, tell: make(chan struct{}, 1), redial: make(chan struct{}, 1)}
+		w := &heartbeatSender{t: t, member: id, sendNow: make(chan struct{}, 1), redial: make(chan struct{}, 1)}
 		w.ctx, w.stop = context.WithCancel(t.ctx)
 		t.heartbeats[id] = w
 		t.wg.Go(w.run)
 	}
 }
 
-// Tell sends the current result of HeartbeatHandler.Tell to all watched members, without waiting
+// Payload sends the current result of HeartbeatHandler.Tell to all watched members, without waiting
 // for the next heartbeat.
-func (t *Transport) Tell() {
+func (t *Transport) SendHeartbeats() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, w := range t.heartbeats {
-		syncx.Signal(w.tell)
+		syncx.Signal(w.sendNow)
 	}
 }
 
@@ -148,7 +148,7 @@ func (w *heartbeatSender) run() {
 		if w.ctx.Err() != nil {
 			return // this side has stopped, which says nothing about the member's health
 		}
-		w.t.cfg.HeartbeatHandler.Ended(w.member, isDead(err))
+		w.t.cfg.HeartbeatHandler.OnDisconnect(w.member, isDead(err))
 		if failures > 0 && !w.backOff(syncx.Backoff{First: minRedialDelay, Max: maxRedialDelay}.Delay(failures-1)) {
 			return
 		}
@@ -193,7 +193,7 @@ func isDead(err error) bool {
 }
 
 // sendHeartbeats sends heartbeats on a connection until it ends. At most one heartbeat is
-// unanswered at a time. Updates requested by Transport.Tell are sent as one-way frames, which need
+// unanswered at a time. Updates requested by Transport.SendHeartbeats are sent as one-way frames, which need
 // no answer.
 func (w *heartbeatSender) sendHeartbeats(conn, raw net.Conn) {
 	handler := w.t.cfg.HeartbeatHandler
@@ -215,9 +215,9 @@ func (w *heartbeatSender) sendHeartbeats(conn, raw net.Conn) {
 		if typ == ping {
 			// Record the ping first, because its answer may arrive before the write returns.
 			unanswered.Store(true)
-			handler.Asked(w.member)
+			handler.OnSend(w.member)
 		}
-		return writeAll(conn, appendFrame(nil, frame{typ: typ, payload: handler.Tell()}))
+		return writeAll(conn, appendFrame(nil, frame{typ: typ, payload: handler.Payload()}))
 	}
 	err := send(ping)
 	for err == nil {
@@ -232,7 +232,7 @@ func (w *heartbeatSender) sendHeartbeats(conn, raw net.Conn) {
 				return
 			}
 			err = send(ping)
-		case <-w.tell:
+		case <-w.sendNow:
 			err = send(oneWay)
 		case <-ended:
 			return
@@ -253,8 +253,8 @@ func (w *heartbeatSender) readAnswers(conn net.Conn, unanswered *atomic.Bool) {
 			return
 		}
 		unanswered.Store(false)
-		w.t.cfg.HeartbeatHandler.Answered(w.member, f.payload)
-		w.t.cfg.HeartbeatHandler.LanesChecked(w.member, w.t.checkLanes(w.member))
+		w.t.cfg.HeartbeatHandler.OnAnswer(w.member, f.payload)
+		w.t.cfg.HeartbeatHandler.OnLanesChecked(w.member, w.t.checkLanes(w.member))
 	}
 }
 
@@ -277,11 +277,11 @@ func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
 		if isFirst { // the handshake shows less, because the dialer may have wanted another member
 			t.redialSoon(peer.Member)
 		}
-		handler.Told(peer.Member, f.payload)
+		handler.OnHeartbeat(peer.Member, f.payload)
 		if f.typ == oneWay {
 			continue // an update between two heartbeats needs no answer
 		}
-		if writeAll(conn, appendFrame(nil, frame{typ: pong, payload: handler.Tell()})) != nil {
+		if writeAll(conn, appendFrame(nil, frame{typ: pong, payload: handler.Payload()})) != nil {
 			return
 		}
 	}

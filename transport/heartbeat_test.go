@@ -26,13 +26,13 @@ func (p *heartbeats) note(format string, args ...any) {
 	}
 }
 
-func (p *heartbeats) Tell() []byte                   { return []byte("from " + p.self) }
-func (p *heartbeats) Asked(string)                   {}
-func (p *heartbeats) Answered(m string, told []byte) { p.note("%s answered: %s", m, told) }
-func (p *heartbeats) Told(m string, told []byte)     { p.note("%s told: %s", m, told) }
-func (p *heartbeats) Ended(m string, dead bool)      { p.note("%s ended, dead %t", m, dead) }
+func (p *heartbeats) Payload() []byte                   { return []byte("from " + p.self) }
+func (p *heartbeats) OnSend(string)                     {}
+func (p *heartbeats) OnAnswer(m string, told []byte)    { p.note("%s answered: %s", m, told) }
+func (p *heartbeats) OnHeartbeat(m string, told []byte) { p.note("%s told: %s", m, told) }
+func (p *heartbeats) OnDisconnect(m string, dead bool)  { p.note("%s ended, dead %t", m, dead) }
 
-func (p *heartbeats) LanesChecked(_ string, isStalled bool) {
+func (p *heartbeats) OnLanesChecked(_ string, isStalled bool) {
 	if isStalled {
 		p.stalls.Add(1)
 	}

@@ -188,7 +188,7 @@ func (a *activation) waitReason(view *cluster) string {
 	}
 	p := view.place(a.slot)
 	var miss []string
-	for _, id := range union(p.s, p.sn) {
+	for _, id := range union(p.base, p.joint) {
 		if x := a.answer(id); x == nil && view.isFull(id) {
 			miss = append(miss, id+" (its disk is almost full)")
 		} else if x == nil {
@@ -199,10 +199,10 @@ func (a *activation) waitReason(view *cluster) string {
 	}
 	joint := ""
 	if view.placement.Stage == protocol.Switch {
-		joint = fmt.Sprintf(" and %d of %v", W(len(p.sn)), p.sn)
+		joint = fmt.Sprintf(" and %d of %v", W(len(p.joint)), p.joint)
 	}
 	return fmt.Sprintf("key %s is %s: %s, needs %d of %v%s, missing %s%s", a.slot.id, a.state, view.placement.where(),
-		W(len(p.s)), p.s, joint, strings.Join(miss, ", "), view.remedy(p.s))
+		W(len(p.base)), p.base, joint, strings.Join(miss, ", "), view.remedy(p.base))
 }
 
 // remedy returns the operator's next step, as the end of an error text, for a key that has no majority

@@ -63,7 +63,7 @@ func TestShardsDivideAMember(t *testing.T) {
 		if c.copies.floor == floor != (i == 2) {
 			t.Errorf("shard %d has floor %s", i, c.copies.floor)
 		}
-		if to := Takers(&protocol.Executed{Activation: c.env.nextOp()}, 4); to != 1<<i {
+		if to := ShardsOf(&protocol.Executed{Activation: c.env.nextOp()}, 4); to != 1<<i {
 			t.Errorf("the outcome of a handler of shard %d goes to %b", i, to)
 		}
 	}

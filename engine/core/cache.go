@@ -10,9 +10,9 @@ import (
 
 // slot is the cache entry of one key: its copy, and the work in progress for it.
 type slot struct {
-	id     protocol.Key
-	token  ring.Token
-	placed *placed // cached location, see cluster.place
+	id       protocol.Key
+	token    ring.Token
+	location *location // cached location, see cluster.place
 
 	// The copy. These fields are valid only if loaded is true.
 	loaded   bool

@@ -68,7 +68,7 @@ func newCore(e *env, store *copies) *Core {
 	c.sweep = &sweep{
 		env: e, cluster: view, copies: store,
 		receiver: c.receiver, handover: c.handover, owner: c.owner, replica: c.replica, expiry: c.expiry,
-		comparison: comparison{env: e, cluster: view, copies: store, receiver: c.receiver, handover: c.handover},
+		comparison: rangeComparison{env: e, cluster: view, copies: store, receiver: c.receiver, handover: c.handover},
 	}
 	c.tombstoneGC = &tombstoneGC{env: e, cluster: view, copies: store, replica: c.replica, handover: c.handover}
 	c.scrub = newScrub(e, store)

@@ -199,7 +199,7 @@ func TestComparedRangeSpansOnlyHeldArcsWithTheSamePeers(t *testing.T) {
 		adopt("abcd")
 		var held []ring.Token
 		for _, c := range manyCopies(1000).Copies {
-			if s.cluster.placeKey(c.Key.Token(), c.Key).stays {
+			if s.cluster.placeKey(c.Key.Token(), c.Key).staysHere {
 				s.hold(c)
 				held = append(held, c.Key.Token())
 			}
@@ -208,20 +208,20 @@ func TestComparedRangeSpansOnlyHeldArcsWithTheSamePeers(t *testing.T) {
 		s.handover.resumed = true // so it also compares the copies that stay
 		s.markDown("e")           // so some of those have the same peers as orphans
 		c := &s.sweep.comparison
-		table := s.copies.sums.table(width{2, 2})
+		table := s.copies.sums.table(replicaCounts{2, 2})
 		joined := 0
 		for isLast := false; !isLast; {
 			tokens, p := c.nextRange(table)
 			c.from = tokens.Last + 1
 			isLast = tokens.Last == lastToken
-			if _, first := s.cluster.placeArc(tokens.First, table.width); p == nil || tokens.Last <= first.Last {
+			if _, first := s.cluster.placeArc(tokens.First, table.counts); p == nil || tokens.Last <= first.Last {
 				continue
 			}
 			joined++
-			for arc, q := range s.cluster.arcsIn(tokens, table.width) {
+			for arc, q := range s.cluster.arcsIn(tokens, table.counts) {
 				isHeld := slices.ContainsFunc(held, func(t ring.Token) bool { return arc.First <= t && t <= arc.Last })
-				if q.stays != p.stays || !slices.Equal(c.peers(q), c.peers(p)) || !q.stays && !isHeld {
-					t.Errorf("ring %s: got a range of %v that spans an arc of %v, with copies: %t", members, p.s, q.s, isHeld)
+				if q.staysHere != p.staysHere || !slices.Equal(c.peers(q), c.peers(p)) || !q.staysHere && !isHeld {
+					t.Errorf("ring %s: got a range of %v that spans an arc of %v, with copies: %t", members, p.base, q.base, isHeld)
 				}
 			}
 		}

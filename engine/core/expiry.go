@@ -112,7 +112,7 @@ func (x *expiry) tryDelete(k protocol.Key) bool {
 
 func (x *expiry) send(d *deletion, b protocol.Body) {
 	p := x.cluster.place(d.slot)
-	for _, id := range union(p.s, p.sn) {
+	for _, id := range union(p.base, p.joint) {
 		x.cluster.send(id, b)
 	}
 }

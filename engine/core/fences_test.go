@@ -135,19 +135,19 @@ func TestMemberWithoutPlacementAgreesToNothing(t *testing.T) {
 
 // There are more locations than the cache has entries, so some of them share one.
 func TestInternKeepsLocationsApart(t *testing.T) {
-	for name, vary := range map[string]func(p *placed, i int){
-		"fence":  func(p *placed, i int) { p.fence = uint64(i) },
-		"stays":  func(p *placed, i int) { p.stays = i%2 == 0 },
-		"s":      func(p *placed, i int) { p.s = []string{fmt.Sprint(i)} },
-		"coming": func(p *placed, i int) { p.coming = []string{fmt.Sprint(i)} },
+	for name, vary := range map[string]func(p *location, i int){
+		"fence":  func(p *location, i int) { p.fence = uint64(i) },
+		"stays":  func(p *location, i int) { p.staysHere = i%2 == 0 },
+		"s":      func(p *location, i int) { p.base = []string{fmt.Sprint(i)} },
+		"coming": func(p *location, i int) { p.next = []string{fmt.Sprint(i)} },
 	} {
 		c := stableSolo(t, "a").cluster
 		for i := range recentPlaces + 1 {
-			want := placed{gen: c.gen}
+			want := location{gen: c.gen}
 			vary(&want, i)
 			got := c.intern(want)
-			hasSameSets := slices.Equal(got.s, want.s) && slices.Equal(got.coming, want.coming)
-			if got.fence != want.fence || got.stays != want.stays || !hasSameSets {
+			hasSameSets := slices.Equal(got.base, want.base) && slices.Equal(got.next, want.next)
+			if got.fence != want.fence || got.staysHere != want.staysHere || !hasSameSets {
 				t.Fatalf("%s: got %+v, want %+v", name, *got, want)
 			}
 		}

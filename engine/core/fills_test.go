@@ -206,7 +206,7 @@ func TestMergeKeepsHigherPromiseAndNewerStamp(t *testing.T) {
 }
 
 // keyWhere returns a key whose location meets a condition.
-func (s *solo) keyWhere(condition func(*placed) bool) protocol.Key {
+func (s *solo) keyWhere(condition func(*location) bool) protocol.Key {
 	s.t.Helper()
 	for _, c := range manyCopies(200).Copies {
 		if condition(s.cluster.placeKey(c.Key.Token(), c.Key)) {
@@ -225,8 +225,8 @@ func TestRestartKeepsFilledCopiesAndDiscardsEarlyOnes(t *testing.T) {
 	v.Target = slices.Delete(slices.Clone(v.Next), 2, 3)
 	s.adopt(v)
 	s.pass(20 * ms)
-	gained := s.keyWhere(func(p *placed) bool { return p.counts })
-	early := s.keyWhere(func(p *placed) bool { return p.stays && !p.counts })
+	gained := s.keyWhere(func(p *location) bool { return p.counts })
+	early := s.keyWhere(func(p *location) bool { return p.staysHere && !p.counts })
 	s.hold(stored(gained, metaOfB(5, 1)))
 	s.hold(stored(early, metaOfB(5, 1)))
 	s.receiver.finishSession(&s.receiver.step)

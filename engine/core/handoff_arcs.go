@@ -11,11 +11,13 @@ import (
 // their replica sets in every recent placement (cluster.hist).
 type arc struct {
 	first, last ring.Token
-	width       width
-	placed      *placed
+	replicas    replicaCounts
+	location    *location
 }
 
-func (a *arc) has(t ring.Token, w width) bool { return a.first <= t && t <= a.last && a.width == w }
+func (a *arc) has(t ring.Token, w replicaCounts) bool {
+	return a.first <= t && t <= a.last && a.replicas == w
+}
 
 // narrow shrinks the arc so that it lies within the range of ring r that contains token t.
 func (a *arc) narrow(r *ring.Ring, t ring.Token) {
@@ -33,7 +35,7 @@ func (a *arc) narrow(r *ring.Ring, t ring.Token) {
 // The other rings rarely split such a range, so most entries are computed only once.
 type arcs struct {
 	ring    *ring.Ring
-	entries []arc // an unused entry has width 0, which matches no key
+	entries []arc // an unused entry has zero replica counts, which match no key
 	last    arc   // most recently used; a scan looks up many consecutive tokens of one arc
 }
 
@@ -61,7 +63,7 @@ func (c *arcs) entry(t ring.Token) *arc { return &c.entries[c.ring.Index(t)%maxA
 
 // placeArc returns the location of token t for the replica counts w, and the arc around t that has
 // the same one. For pinned keys, it is the location of those that are pinned to this member.
-func (c *cluster) placeArc(t ring.Token, w width) (*placed, protocol.TokenRange) {
+func (c *cluster) placeArc(t ring.Token, w replicaCounts) (*location, protocol.TokenRange) {
 	if w.base == Pinned {
 		return c.placePinned(protocol.Key{Name: c.env.cfg.Self}), protocol.TokenRange{Last: lastToken}
 	}
@@ -70,8 +72,8 @@ func (c *cluster) placeArc(t ring.Token, w width) (*placed, protocol.TokenRange)
 }
 
 // arcsIn returns the arcs that overlap r, in order, with their locations.
-func (c *cluster) arcsIn(r protocol.TokenRange, w width) iter.Seq2[protocol.TokenRange, *placed] {
-	return func(yield func(protocol.TokenRange, *placed) bool) {
+func (c *cluster) arcsIn(r protocol.TokenRange, w replicaCounts) iter.Seq2[protocol.TokenRange, *location] {
+	return func(yield func(protocol.TokenRange, *location) bool) {
 		for t := r.First; ; {
 			p, tokens := c.placeArc(t, w)
 			if !yield(tokens, p) || tokens.Last >= r.Last {
@@ -84,7 +86,7 @@ func (c *cluster) arcsIn(r protocol.TokenRange, w width) iter.Seq2[protocol.Toke
 
 // prefixWhere returns the longest prefix of r in which all locations meet a condition. The first
 // arc is not checked.
-func (c *cluster) prefixWhere(r protocol.TokenRange, w width, condition func(*placed) bool) protocol.TokenRange {
+func (c *cluster) prefixWhere(r protocol.TokenRange, w replicaCounts, condition func(*location) bool) protocol.TokenRange {
 	for tokens, p := range c.arcsIn(r, w) {
 		if tokens.First > r.First && !condition(p) {
 			return protocol.TokenRange{First: r.First, Last: tokens.First - 1}

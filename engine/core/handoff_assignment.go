@@ -20,9 +20,9 @@ type Assignment struct {
 	// later has the rings of the remaining steps on which the member holds the most, see
 	// ring.Peaks.
 	later  []ring.Layout
-	widths []width // see distinctWidths
+	counts []replicaCounts // see distinctReplicaCounts
 
-	ranges []assignedRange // sorted by width, then by token
+	ranges []assignedRange // sorted by replica counts, then by token
 	// The distinct replica sets from which the member must fill in the switch stage, and in a
 	// refill.
 	stepNeeds, refillNeeds [][]string
@@ -30,10 +30,10 @@ type Assignment struct {
 }
 
 // assignedRange is a token range that a member holds, now or later in the change. It applies to
-// the actor types with one pair of replica counts (width).
+// the actor types with one pair of replica counts.
 type assignedRange struct {
 	protocol.TokenRange
-	width          width
+	counts         replicaCounts
 	from           []string // replica set on Base
 	inBase, inNext bool
 }
@@ -58,7 +58,7 @@ func Assign(v *protocol.Placement, member string, previous *Assignment, build Ri
 	if previous != nil && sameRings(previous.source, v) {
 		return previous, nil
 	}
-	a := &Assignment{holder: member, source: v, widths: distinctWidths(v)}
+	a := &Assignment{holder: member, source: v, counts: distinctReplicaCounts(v)}
 	b := layoutBuilder{params: v.Ring, build: build}
 	if previous != nil {
 		b.built = previous.rings()
@@ -76,7 +76,7 @@ func Assign(v *protocol.Placement, member string, previous *Assignment, build Ri
 	if b.err != nil {
 		return nil, b.err
 	}
-	for _, w := range a.widths {
+	for _, w := range a.counts {
 		a.addRanges(w)
 	}
 	a.stepNeeds = distinctSets(a.stepNeeds)
@@ -135,7 +135,7 @@ func (a *Assignment) rings() []*ring.Ring {
 
 // holdsLater reports whether the member is a replica of a token after some later step of the
 // change.
-func (a *Assignment) holdsLater(t ring.Token, w width) bool {
+func (a *Assignment) holdsLater(t ring.Token, w replicaCounts) bool {
 	return slices.ContainsFunc(a.later, func(l ring.Layout) bool {
 		return slices.Contains(l.Replicas(t, w.next), a.holder)
 	})
@@ -144,7 +144,7 @@ func (a *Assignment) holdsLater(t ring.Token, w width) bool {
 // addRanges computes the ranges that the member holds for the actor types with the replica counts
 // w, and the replica sets from which it must fill them. In the switch stage the member must fill
 // the ranges that it gains, and those that it keeps while their replica set shrinks.
-func (a *Assignment) addRanges(w width) {
+func (a *Assignment) addRanges(w replicaCounts) {
 	rings := distinctRings(a.rings())
 	// If no key with one replica was ever used, such ranges are empty, and no step needs to move
 	// them.
@@ -157,7 +157,7 @@ func (a *Assignment) addRanges(w width) {
 		for _, r := range rings {
 			bounds.narrow(r, next)
 		}
-		x := assignedRange{TokenRange: protocol.TokenRange{First: next, Last: bounds.last}, width: w, from: a.now.Replicas(next, w.base)}
+		x := assignedRange{TokenRange: protocol.TokenRange{First: next, Last: bounds.last}, counts: w, from: a.now.Replicas(next, w.base)}
 		to := a.then.Replicas(next, w.next)
 		x.inBase = slices.Contains(x.from, a.holder)
 		x.inNext = mayHaveKeys && slices.Contains(to, a.holder)
@@ -209,22 +209,22 @@ func distinctSets(sets [][]string) [][]string {
 // compare orders a range against a token, for binary search: by the replica counts w first, then
 // by t. It returns -1 if the range comes before, 0 if it contains the token, and 1 if it comes
 // after.
-func (x *assignedRange) compare(w width, t ring.Token) int {
+func (x *assignedRange) compare(w replicaCounts, t ring.Token) int {
 	nearest := min(max(t, x.First), x.Last) // t itself if the range contains it
-	return cmp.Or(x.width.compare(w), cmp.Compare(nearest, t))
+	return cmp.Or(x.counts.compare(w), cmp.Compare(nearest, t))
 }
 
 // subtract returns the parts of the ranges a that are not in the ranges b. All are sorted like
 // Assignment.ranges.
 func subtract(a, b []assignedRange) (out []assignedRange) {
 	for _, x := range a {
-		for len(b) > 0 && b[0].compare(x.width, x.First) < 0 {
+		for len(b) > 0 && b[0].compare(x.counts, x.First) < 0 {
 			b = b[1:]
 		}
 		// Cut each overlapping range out of x: keep the part before it, and go on with the part
 		// after.
 		isCovered := false
-		for i := 0; i < len(b) && b[i].compare(x.width, x.Last) <= 0 && !isCovered; i++ {
+		for i := 0; i < len(b) && b[i].compare(x.counts, x.Last) <= 0 && !isCovered; i++ {
 			if x.First < b[i].First {
 				out = append(out, x)
 				out[len(out)-1].Last = b[i].First - 1

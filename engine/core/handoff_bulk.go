@@ -107,9 +107,9 @@ func (r *receiver) discardLeftovers(b *bulkCopy) bool {
 	}
 	next, done := rangeWalk{
 		from: b.discarded, to: lastToken, budget: budget,
-		selects: func(p *placed) bool { return !p.inBase }, // quorums rely on the copies of a member of S
-		visit: func(e *protocol.Entry, _ *placed) bool {
-			if hasToken(b.leftovers, r.cluster.placement.width(e.Key.Type), ring.Token(e.At)) {
+		selects: func(p *location) bool { return !p.inBase }, // quorums rely on the copies of a member of S
+		visit: func(e *protocol.Entry, _ *location) bool {
+			if hasToken(b.leftovers, r.cluster.placement.countsOf(e.Key.Type), ring.Token(e.At)) {
 				r.handover.drop(r.copies.slotOf(e))
 			}
 			return true
@@ -179,12 +179,12 @@ func (r *receiver) nextRanges(f *session, source string, p phase) (ranges []assi
 		}
 		isAsked := func(id string) bool {
 			src := f.sources[id]
-			return src != nil && r.cluster.isAwaited(&src.bulkPull) && hasToken(src.ranges, x.width, x.First)
+			return src != nil && r.cluster.isAwaited(&src.bulkPull) && hasToken(src.ranges, x.counts, x.First)
 		}
 		if slices.ContainsFunc(x.from, isAsked) {
 			continue // a pull in flight asks another replica for it
 		}
-		if len(ranges) > 0 && x.width != ranges[0].width {
+		if len(ranges) > 0 && x.counts != ranges[0].counts {
 			break // a pull names only one pair of replica counts
 		}
 		ranges = append(ranges, *x)
@@ -193,7 +193,7 @@ func (r *receiver) nextRanges(f *session, source string, p phase) (ranges []assi
 }
 
 // hasToken reports whether one of the sorted ranges has the token t and the replica counts w.
-func hasToken(ranges []assignedRange, w width, t ring.Token) bool {
+func hasToken(ranges []assignedRange, w replicaCounts, t ring.Token) bool {
 	_, isFound := slices.BinarySearchFunc(ranges, t, func(x assignedRange, t ring.Token) int { return x.compare(w, t) })
 	return isFound
 }
@@ -223,4 +223,6 @@ func sizeOfCopies(entries []protocol.SentCopy) (bytes int) {
 	return bytes
 }
 
-func requestedWidth(b *protocol.CopyRanges) width { return width{b.Replicas, b.NextReplicas} }
+func requestedCounts(b *protocol.CopyRanges) replicaCounts {
+	return replicaCounts{b.Replicas, b.NextReplicas}
+}

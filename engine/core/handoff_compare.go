@@ -7,7 +7,7 @@ import (
 	"chainmail/ring"
 )
 
-// comparison is the first part of a sweep. It sends the sums of this member's copies to the members
+// rangeComparison is the first part of a sweep. It sends the sums of this member's copies to the members
 // that should have them: the replicas of orphans, and those that may need a repair (anti-entropy).
 // An equal sum acknowledges all stamps in its range, so the sweep offers only the other ranges.
 //
@@ -16,7 +16,7 @@ import (
 // An acknowledgement holds until the sweep ends, for two reasons. No write reaches an orphan. And
 // Core.adopt begins a new sweep if a copy may have become an orphan, or if S, or the incarnation or
 // health of a member, has changed.
-type comparison struct {
+type rangeComparison struct {
 	env      *env
 	cluster  *cluster
 	copies   *copies
@@ -50,7 +50,7 @@ type comparePart struct {
 // comparedRange is a range of the copies with one pair of replica counts.
 type comparedRange struct {
 	protocol.Digest
-	width    width
+	counts   replicaCounts
 	orphans  int // number of orphans among them
 	summedAt protocol.Uptime
 	unacked  int          // members that have not answered with an equal sum
@@ -59,7 +59,7 @@ type comparedRange struct {
 }
 
 // advance compares the next batch of ranges, and reports whether all have been compared.
-func (c *comparison) advance() (done bool) {
+func (c *rangeComparison) advance() (done bool) {
 	if !c.copies.sums.isBuilt {
 		return false
 	}
@@ -80,7 +80,7 @@ func (c *comparison) advance() (done bool) {
 }
 
 // skip stops asking a member in this comparison. Its repair is left to the next one.
-func (c *comparison) skip(id string) {
+func (c *rangeComparison) skip(id string) {
 	delete(c.waiting, id)
 	c.skipped = append(c.skipped, id)
 	if c.handover.mayLackCopies(id) {
@@ -89,14 +89,14 @@ func (c *comparison) skip(id string) {
 }
 
 // beginBatch makes the next ranges of one table the batch.
-func (c *comparison) beginBatch(reader *sumReader) {
+func (c *rangeComparison) beginBatch(reader *sumReader) {
 	table := c.copies.sums.tables[c.table]
 	c.waiting = map[string]*comparePart{}
 	// The other half is for the last range, which would count as different if the budget ended in it.
 	for reader.budget > c.env.cfg.Sizes.PullScan/2 {
 		tokens, p := c.nextRange(table)
 		if p != nil {
-			c.addRange(reader, tokens, table.width, p)
+			c.addRange(reader, tokens, table.counts, p)
 		}
 		reader.budget--
 		c.from = tokens.Last + 1
@@ -108,11 +108,11 @@ func (c *comparison) beginBatch(reader *sumReader) {
 }
 
 // sendBatch sends the sums of the batch to the peers that have not answered, unless they are on their way.
-func (c *comparison) sendBatch() {
+func (c *rangeComparison) sendBatch() {
 	for _, id := range sortedKeys(c.waiting) {
 		part := c.waiting[id]
 		if !c.cluster.checkForLoss(&part.request) {
-			w := c.batch[0].width
+			w := c.batch[0].counts
 			b := &protocol.Compare{Seq: c.cluster.beginRequest(&part.request, id), Replicas: w.base, NextReplicas: w.next}
 			for _, i := range part.indexes {
 				b.Digests = append(b.Digests, c.batch[i].Digest)
@@ -127,25 +127,25 @@ func (c *comparison) sendBatch() {
 
 // nextRange returns the next tokens of a table that have the same peers, and the location of the
 // first one. The location is nil if they need no comparison.
-func (c *comparison) nextRange(table *bucketTable) (protocol.TokenRange, *placed) {
+func (c *rangeComparison) nextRange(table *bucketTable) (protocol.TokenRange, *location) {
 	rest := protocol.TokenRange{First: c.from, Last: lastToken}
 	for firstBucket := range table.overlapping(rest) {
-		p, arc := c.cluster.placeArc(max(firstBucket.First, c.from), table.width)
+		p, arc := c.cluster.placeArc(max(firstBucket.First, c.from), table.counts)
 		peers := c.peers(p)
-		needsNoRepair := p.stays && len(peers) == 0
-		if needsNoRepair || !p.stays && c.skipsOrphans {
+		needsNoRepair := p.staysHere && len(peers) == 0
+		if needsNoRepair || !p.staysHere && c.skipsOrphans {
 			return arc, nil
 		}
 		rest.First = max(arc.First, c.from)
 		rest = table.limit(rest, c.env.cfg.Sizes.copiesPerDigest())
 		// The sums would differ in an arc that this member has never held. A bucket that an end of the arc
 		// cuts says nothing about that, because its copies may be in the next arc.
-		isHeld := func(arc protocol.TokenRange) bool { return p.stays || table.hasBucketWithin(arc) }
+		isHeld := func(arc protocol.TokenRange) bool { return p.staysHere || table.hasBucketWithin(arc) }
 		// Go on beyond the arc if possible, because the sum of a part of a bucket needs a scan. For orphans,
 		// going on gains a sixth in the row change/baseline/replace/time.
 		for arc.Last < rest.Last && isHeld(arc) {
-			q, next := c.cluster.placeArc(arc.Last+1, table.width)
-			hasSamePeers := q.stays == p.stays && slices.Equal(c.peers(q), peers)
+			q, next := c.cluster.placeArc(arc.Last+1, table.counts)
+			hasSamePeers := q.staysHere == p.staysHere && slices.Equal(c.peers(q), peers)
 			if !hasSamePeers || !isHeld(next) {
 				break
 			}
@@ -157,12 +157,12 @@ func (c *comparison) nextRange(table *bucketTable) (protocol.TokenRange, *placed
 }
 
 // peers returns the sorted members with which to compare the copies at p.
-func (c *comparison) peers(p *placed) (ids []string) {
+func (c *rangeComparison) peers(p *location) (ids []string) {
 	switch {
-	case !p.stays: // as for an offer, every live member of S with disk space has to acknowledge
-		ids = slices.DeleteFunc(slices.Clone(p.s), func(id string) bool { return c.cluster.isDown(id) || c.cluster.isFull(id) })
+	case !p.staysHere: // as for an offer, every live member of S with disk space has to acknowledge
+		ids = slices.DeleteFunc(slices.Clone(p.base), func(id string) bool { return c.cluster.isDown(id) || c.cluster.isFull(id) })
 	case p.counts && c.handover.repairing():
-		for _, id := range union(p.s, p.sn) {
+		for _, id := range union(p.base, p.joint) {
 			// A member that is down, refilling or full is repaired when it has recovered.
 			isReady := c.cluster.mayAnswer(id) && !c.cluster.isFull(id)
 			if id != c.env.cfg.Self && isReady && c.handover.mayLackCopies(id) {
@@ -175,17 +175,17 @@ func (c *comparison) peers(p *placed) (ids []string) {
 }
 
 // addRange adds a range to the batch, unless it has no copies.
-func (c *comparison) addRange(reader *sumReader, tokens protocol.TokenRange, w width, p *placed) {
+func (c *rangeComparison) addRange(reader *sumReader, tokens protocol.TokenRange, w replicaCounts, p *location) {
 	own, isKnown := reader.sum(tokens, w)
 	if isKnown && own.copies == 0 {
 		return
 	}
 	peers := c.peers(p)
-	r := comparedRange{Digest: protocol.Digest{TokenRange: tokens, Sum: own.sum}, width: w}
+	r := comparedRange{Digest: protocol.Digest{TokenRange: tokens, Sum: own.sum}, counts: w}
 	r.summedAt = c.copies.uptime()
 	r.unacked = len(peers)
 	r.differs = !isKnown || len(peers) == 0 // without any acknowledgement, these may be the last copies
-	if !p.stays {
+	if !p.staysHere {
 		r.orphans = own.copies
 	}
 	for _, id := range peers {
@@ -201,7 +201,7 @@ func (c *comparison) addRange(reader *sumReader, tokens protocol.TokenRange, w w
 }
 
 // compared records a member's answer to the batch in flight.
-func (c *comparison) compared(m *protocol.Message, b *protocol.Compared) {
+func (c *rangeComparison) compared(m *protocol.Message, b *protocol.Compared) {
 	part := c.waiting[m.From]
 	if part == nil || !part.request.accept(b.Seq) {
 		return // the answer is for an earlier batch, or a duplicate
@@ -223,7 +223,7 @@ func (c *comparison) compared(m *protocol.Message, b *protocol.Compared) {
 
 // finishBatch moves the ranges that differ, and the orphans that all peers have acknowledged, to
 // the results.
-func (c *comparison) finishBatch() {
+func (c *rangeComparison) finishBatch() {
 	var previous *comparedRange
 	for _, r := range c.batch {
 		switch {
@@ -244,8 +244,8 @@ func (c *comparison) finishBatch() {
 
 // compare answers in which ranges this member's sums differ from those of another member. Like an
 // acknowledgement, the answer waits for the disk.
-func (c *comparison) compare(m *protocol.Message, b *protocol.Compare) {
-	w := width{b.Replicas, b.NextReplicas}
+func (c *rangeComparison) compare(m *protocol.Message, b *protocol.Compare) {
+	w := replicaCounts{b.Replicas, b.NextReplicas}
 	ans := &protocol.Compared{Seq: b.Seq, Code: c.admit(m, w, b.Digests)}
 	if ans.Code == protocol.CodeOK {
 		// Twice the sender's budget, because this member may have more copies.
@@ -260,8 +260,8 @@ func (c *comparison) compare(m *protocol.Message, b *protocol.Compare) {
 
 // admit makes the checks of replica.admit for whole ranges, because the sender may drop its copies
 // if the sums are equal. Placement.NoSingles does not matter, because nothing is stored.
-func (c *comparison) admit(m *protocol.Message, w width, digests []protocol.Digest) protocol.Code {
-	if !slices.Contains(c.cluster.placement.widths, w) {
+func (c *rangeComparison) admit(m *protocol.Message, w replicaCounts, digests []protocol.Digest) protocol.Code {
+	if !slices.Contains(c.cluster.placement.counts, w) {
 		return protocol.CodeStale // the replica counts have changed
 	}
 	for i, d := range digests {

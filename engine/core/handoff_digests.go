@@ -22,18 +22,18 @@ func hashText(h uint64, text string) uint64 {
 
 // needs reports whether a receiver must pull the keys with the replica sets p from a given source,
 // in a pull of the given mode. The argument to names the receiver.
-func needs(p *placed, source, to string, mode protocol.PullMode) bool {
-	if !slices.Contains(p.s, source) {
+func needs(p *location, source, to string, mode protocol.PullMode) bool {
+	if !slices.Contains(p.base, source) {
 		return false
 	}
 	if mode == protocol.PullRefill {
-		return slices.Contains(p.s, to)
+		return slices.Contains(p.base, to)
 	}
-	if !slices.Contains(p.coming, to) {
+	if !slices.Contains(p.next, to) {
 		return false
 	}
-	gains := !slices.Contains(p.s, to)
-	setShrinks := len(p.coming) < len(p.s) // see Assignment.addRanges
+	gains := !slices.Contains(p.base, to)
+	setShrinks := len(p.next) < len(p.base) // see Assignment.addRanges
 	return gains || setShrinks
 }
 
@@ -43,7 +43,7 @@ func needs(p *placed, source, to string, mode protocol.PullMode) bool {
 func (r *receiver) digests(f *session, src *sourceState) (out []protocol.Digest) {
 	sizes := &r.env.cfg.Sizes
 	reader := sumReader{cluster: r.cluster, copies: r.copies, budget: sizes.PullScan}
-	isNeeded := func(p *placed) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) }
+	isNeeded := func(p *location) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) }
 	// Digests beyond the end of the answer are wasted. So send about twice as many as the source's
 	// last answer has reached.
 	maxDigests := cmp.Or(2*src.stride, sizes.PullEntries)

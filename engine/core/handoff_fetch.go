@@ -87,7 +87,7 @@ func (r *receiver) mergeCopy(f *session, from string, e *protocol.SentCopy) {
 	}
 	f.hasFilled = f.hasFilled || !e.Meta.Stamp.IsZero() // a promise alone is not state that could be lost
 	s := r.copies.cache.entry(e.Key)
-	if !r.cluster.place(s).stays {
+	if !r.cluster.place(s).staysHere {
 		// The source has a newer placement, with which this session will start over.
 		return
 	}

@@ -27,7 +27,7 @@ func (r *receiver) filledKey(s *slot) bool {
 }
 
 // filledArc is like filledKey, for all keys with the location p.
-func (r *receiver) filledArc(p *placed) bool {
+func (r *receiver) filledArc(p *location) bool {
 	if p.inBase {
 		return r.complete()
 	}
@@ -47,14 +47,14 @@ func (r *receiver) isFilledBy(f *session, s *slot) bool {
 		// The local copy lacks a state that may be committed, or it may be from before the change.
 		return false
 	}
-	return r.countAnswers(f, s) >= r.answersNeeded(r.cluster.place(s).s)
+	return r.countAnswers(f, s) >= r.answersNeeded(r.cluster.place(s).base)
 }
 
 // countAnswers returns how many members of a key's replica set on the base ring have told the fill
 // f what they hold of that key.
 func (r *receiver) countAnswers(f *session, s *slot) int {
-	n := r.ownAnswers(r.cluster.place(s).s)
-	for _, id := range r.cluster.place(s).s {
+	n := r.ownAnswers(r.cluster.place(s).base)
+	for _, id := range r.cluster.place(s).base {
 		src := f.sources[id]
 		answeredRange := src != nil && (src.done || s.position().Compare(src.from) < 0)
 		if answeredRange || s.answered(f.serial, id) {

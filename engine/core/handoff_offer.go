@@ -67,7 +67,7 @@ type offer struct {
 	acked  []string              // members that hold the stamp or a newer one
 	repair bool                  // the copy is not dropped afterwards; it goes to members that may have missed it
 	to     []string              // recipients of a repair; nil: all other members of S and S'
-	fence  uint64                // the key's placed.fence when the offer was made
+	fence  uint64                // the key's location.fence when the offer was made
 	bytes  int                   // size of the copy
 
 	isExpedited bool // see expediter
@@ -117,11 +117,11 @@ func (h *handover) noteOutages(old, p *protocol.Placement) {
 // because they may lack it. A commit needs only a majority. The owner normally sends it to the
 // remaining replicas later, but not if the owner is lost. Every holder of the copy then offers it,
 // because none knows who else holds it.
-func (h *handover) needsRepair(stamp protocol.Stamp, p *placed) bool {
+func (h *handover) needsRepair(stamp protocol.Stamp, p *location) bool {
 	if !p.counts || stamp.IsZero() { // an early copy, or only a promise
 		return false
 	}
-	return h.anyMayLack(stamp) || slices.ContainsFunc(p.s, h.hasReturned) || slices.ContainsFunc(p.sn, h.hasReturned)
+	return h.anyMayLack(stamp) || slices.ContainsFunc(p.base, h.hasReturned) || slices.ContainsFunc(p.joint, h.hasReturned)
 }
 
 func (h *handover) hasReturned(id string) bool { return h.returned[id] }
@@ -142,11 +142,11 @@ func (h *handover) repairing() bool { return len(h.returned) > 0 || len(h.lost) 
 
 // repairRecipients returns the replicas that may lack a copy, and so should be offered it. A nil
 // result means all replicas.
-func (h *handover) repairRecipients(s *slot, p *placed) (ids []string) {
+func (h *handover) repairRecipients(s *slot, p *location) (ids []string) {
 	if h.anyMayLack(s.stamp) {
 		return nil
 	}
-	for _, id := range union(p.s, p.sn) {
+	for _, id := range union(p.base, p.joint) {
 		if h.returned[id] {
 			ids = append(ids, id)
 		}
@@ -265,9 +265,9 @@ func (h *handover) sendOffer(s *slot) {
 // recipients returns the other members that should hold the offered copy.
 func (h *handover) recipients(o *offer) iter.Seq[string] {
 	p := h.cluster.place(o.slot)
-	ids := p.s
+	ids := p.base
 	if o.repair {
-		ids = union(p.s, p.sn)
+		ids = union(p.base, p.joint)
 	}
 	return func(yield func(string) bool) {
 		for _, id := range ids {
@@ -370,7 +370,7 @@ func (h *handover) isObsolete(o *offer) bool {
 	if o.repair {
 		return h.hasStalled(o)
 	}
-	return h.cluster.place(o.slot).stays
+	return h.cluster.place(o.slot).staysHere
 }
 
 // hasStalled reports whether an offer waits for a member that has taken no copy for stallTimeout. It would
@@ -389,7 +389,7 @@ func (h *handover) hasStalled(o *offer) bool {
 // replica sets. If the repair has stalled, the next sweep offers the copy again instead.
 func (h *handover) abandon(s *slot) {
 	o := s.offer
-	stillNeedsRepair := o != nil && o.repair && o.stamp == s.stamp && h.cluster.place(s).stays
+	stillNeedsRepair := o != nil && o.repair && o.stamp == s.stamp && h.cluster.place(s).staysHere
 	if !stillNeedsRepair {
 		h.close(s)
 		return
@@ -483,7 +483,7 @@ func (h *handover) completeIfAcked(s *slot) {
 		return
 	}
 	// If all recipients are down or full, none is awaited, but this may be the last copy.
-	if hasAck && !h.cluster.place(s).stays {
+	if hasAck && !h.cluster.place(s).staysHere {
 		h.drop(s)
 	}
 }

@@ -306,7 +306,7 @@ func (r *receiver) askForCopies(f *session, src *sourceState, p phase) {
 	src.ranges = ranges
 	pull := &protocol.CopyRanges{
 		PullID:   protocol.PullID{Session: f.id, Mode: f.mode, Seq: r.cluster.beginRequest(&src.bulkPull, src.id)},
-		Replicas: ranges[0].width.base, NextReplicas: ranges[0].width.next, MaxBytes: f.bulk.window.size(),
+		Replicas: ranges[0].counts.base, NextReplicas: ranges[0].counts.next, MaxBytes: f.bulk.window.size(),
 	}
 	if f.mode == protocol.PullSwitch {
 		pull.Mode = protocol.PullCopy // the mode of a change's bulk copy, in either stage
@@ -451,7 +451,7 @@ func (r *receiver) fillOne(s *slot) {
 			return
 		}
 	}
-	for _, id := range p.s {
+	for _, id := range p.base {
 		if id == r.env.cfg.Self || s.answered(f.serial, id) {
 			continue
 		}

@@ -85,7 +85,7 @@ func TestRequestIsLostOnlyIfALaterCheckOvertakesIt(t *testing.T) {
 }
 
 func TestRequestIsAwaitedWhileItsMemberIsHeard(t *testing.T) {
-	apart := Reach{Apart: [][2]string{{"a", "b"}}}
+	apart := Reach{Unreachable: [][2]string{{"a", "b"}}}
 	for _, c := range []struct {
 		name string
 		do   func(s *solo, r *request)
@@ -293,7 +293,7 @@ func TestFillEndsWithoutSilentSource(t *testing.T) {
 		onlyNames(m)
 		if silent == "" && m.Body.Kind() == protocol.KindFetch && d.backlogged(&d.step) {
 			silent = m.To
-			s.know(Reach{Apart: [][2]string{{silent, "d"}}}, "d")
+			s.know(Reach{Unreachable: [][2]string{{silent, "d"}}}, "d")
 		}
 		return m.From == silent && m.To == "d" || m.From == "d" && m.To == silent
 	}
@@ -438,7 +438,7 @@ func TestRepairOfSlowMemberOffersEachCopyTwice(t *testing.T) {
 func TestLeaverHandsOverToSlowUnreachableReplica(t *testing.T) {
 	s := newScene(4, func(string) *contents { return manyCopies(50) })
 	s.step("d", 0, &PlacementChanged{Placement: s.placement(1, 7, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})})
-	s.know(Reach{Apart: [][2]string{{"c", "d"}}}, "d")
+	s.know(Reach{Unreachable: [][2]string{{"c", "d"}}}, "d")
 	s.drop = func(m protocol.Message) bool { return m.From == "c" && s.now < 2*stallTimeout }
 	s.delay(func(m protocol.Message) protocol.Time {
 		return map[string]protocol.Time{"c": 2 * unreachableTimeout}[m.From]

@@ -158,12 +158,12 @@ func (src *source) addCopies(b *protocol.CopyRanges, ans *protocol.RangesCopied)
 		var last ring.Token // of the last copy that was visited
 		next, done := rangeWalk{
 			from: startOf(r.First), to: r.Last, budget: budget,
-			selects: func(*placed) bool { return true }, // so that all ranges share the budget
-			visit: func(e *protocol.Entry, p *placed) bool {
+			selects: func(*location) bool { return true }, // so that all ranges share the budget
+			visit: func(e *protocol.Entry, p *location) bool {
 				budget--
 				last = ring.Token(e.At)
 				// The ranges apply only to actor types with the replica counts that the pull names.
-				isRequested := p.inBase && src.cluster.placement.width(e.Key.Type) == requestedWidth(b)
+				isRequested := p.inBase && src.cluster.placement.countsOf(e.Key.Type) == requestedCounts(b)
 				if isRequested {
 					x := src.copies.listed(e)
 					x.Has = true
@@ -196,16 +196,16 @@ func (src *source) listDifferences(to string, b *protocol.DiffRanges, ans *proto
 		ans.Entries = src.copies.floors()
 	}
 	sizes := &src.env.cfg.Sizes
-	isNeeded := func(p *placed) bool { return needs(p, src.env.cfg.Self, to, b.Mode) }
+	isNeeded := func(p *location) bool { return needs(p, src.env.cfg.Self, to, b.Mode) }
 	// Twice the receiver's budget, so that one answer can cover all its digests.
 	reader := sumReader{cluster: src.cluster, copies: src.copies, budget: 2 * sizes.PullScan}
 	bytes := 0
 	hasSpace := func() bool { return bytes < sizes.PullBytes && len(ans.Entries) < sizes.PullEntries }
-	read := func(p *placed) bool {
+	read := func(p *location) bool {
 		reader.budget-- // also for the copies that are not listed
 		return isNeeded(p)
 	}
-	list := func(e *protocol.Entry, _ *placed) bool {
+	list := func(e *protocol.Entry, _ *location) bool {
 		x := src.copies.listed(e)
 		ans.Entries = append(ans.Entries, x)
 		bytes += x.Size()

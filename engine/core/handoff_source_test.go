@@ -127,14 +127,14 @@ func TestSubtract(t *testing.T) {
 				last = min(first+r.IntN(5), tokens-1)
 				at := protocol.TokenRange{First: lastToken - tokens + 1 + ring.Token(first), Last: lastToken - tokens +
 					1 + ring.Token(last)}
-				out = append(out, assignedRange{TokenRange: at, width: width{w, w}})
+				out = append(out, assignedRange{TokenRange: at, counts: replicaCounts{w, w}})
 			}
 		}
 		return out
 	}
 	count := func(ranges []assignedRange, w int, t ring.Token) (n int) {
 		for _, x := range ranges {
-			if x.width.base == w && x.First <= t && t <= x.Last {
+			if x.counts.base == w && x.First <= t && t <= x.Last {
 				n++
 			}
 		}
@@ -161,7 +161,7 @@ func TestBulkCopyAvoidsSilentSource(t *testing.T) {
 		s.place(s.placement(1, 6, 6, protocol.Copy, "abc", "abcd", "", map[string]int{"": 4}), s.ids...)
 		s.pass(100 * ms)
 		if isReported {
-			s.know(Reach{Apart: [][2]string{{"a", "d"}}}, "d")
+			s.know(Reach{Unreachable: [][2]string{{"a", "d"}}}, "d")
 		} else {
 			s.pass(stallTimeout)
 		}

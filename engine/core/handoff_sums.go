@@ -73,17 +73,17 @@ func (s *sums) replace(t ring.Token, k protocol.Key, before, after protocol.Copy
 		hash = s.hasher.hash(k, after)
 		change.add(hash, +1)
 	}
-	s.table(s.placement.width(k.Type)).add(t, change)
+	s.table(s.placement.countsOf(k.Type)).add(t, change)
 	return hash
 }
 
-func (s *sums) table(w width) *bucketTable {
+func (s *sums) table(w replicaCounts) *bucketTable {
 	for _, t := range s.tables {
-		if t.width == w {
+		if t.counts == w {
 			return t
 		}
 	}
-	t := &bucketTable{width: w, mask: s.mask}
+	t := &bucketTable{counts: w, mask: s.mask}
 	s.tables = append(s.tables, t)
 	return t
 }
@@ -102,7 +102,7 @@ func (r *rangeSum) add(sum protocol.Sum, copies int) {
 // bucketTable has the buckets of the actor types with one pair of replica counts. It stores only
 // those that have copies, because a member of a large cluster holds a small part of the ring.
 type bucketTable struct {
-	width  width
+	counts replicaCounts
 	mask   ring.Token                       // as in sums
 	groups [1 << (64 - groupShift)][]bucket // by the high bits of their first tokens; sorted
 }
@@ -199,8 +199,8 @@ func (c *copies) buildSums(view *cluster) {
 	}
 	s.unbuilt, s.isBuilt = rangeWalk{
 		from: s.unbuilt, to: lastToken, budget: c.env.memberWalkBudget(),
-		selects: func(*placed) bool { return true },
-		visit: func(e *protocol.Entry, _ *placed) bool {
+		selects: func(*location) bool { return true },
+		visit: func(e *protocol.Entry, _ *location) bool {
 			s.update(ring.Token(e.At), e.Key, protocol.CopyMeta{}, e.Meta)
 			return true
 		},
@@ -217,10 +217,10 @@ type sumReader struct {
 
 // sum returns the sum of the copies in r whose types have the replica counts w. If the budget does
 // not suffice, ok is false.
-func (x *sumReader) sum(r protocol.TokenRange, w width) (out rangeSum, ok bool) {
+func (x *sumReader) sum(r protocol.TokenRange, w replicaCounts) (out rangeSum, ok bool) {
 	s := &x.copies.sums
 	addCopy := func(e *protocol.Entry) bool {
-		if s.placement.width(e.Key.Type) == w {
+		if s.placement.countsOf(e.Key.Type) == w {
 			out.add(s.hasher.hash(e.Key, e.Meta), 1)
 		}
 		x.budget--
@@ -242,10 +242,10 @@ func (x *sumReader) sum(r protocol.TokenRange, w width) (out rangeSum, ok bool) 
 
 // sumWhere returns the sum of the selected copies in r, whatever their replica counts. If the
 // budget does not suffice, ok is false.
-func (x *sumReader) sumWhere(r protocol.TokenRange, selects func(*placed) bool) (out rangeSum, ok bool) {
+func (x *sumReader) sumWhere(r protocol.TokenRange, selects func(*location) bool) (out rangeSum, ok bool) {
 	for _, t := range x.copies.sums.tables {
 		for part := range x.selectedParts(t, r, selects) {
-			s, ok := x.sum(part, t.width)
+			s, ok := x.sum(part, t.counts)
 			if !ok {
 				return rangeSum{}, false
 			}
@@ -256,7 +256,7 @@ func (x *sumReader) sumWhere(r protocol.TokenRange, selects func(*placed) bool) 
 }
 
 // matches reports whether the selected copies in the range of a digest are known to have its sum.
-func (x *sumReader) matches(d protocol.Digest, selects func(*placed) bool) bool {
+func (x *sumReader) matches(d protocol.Digest, selects func(*location) bool) bool {
 	if d.Sum.IsZero() {
 		return x.isKnownEmpty(d.TokenRange, selects)
 	}
@@ -266,12 +266,12 @@ func (x *sumReader) matches(d protocol.Digest, selects func(*placed) bool) bool 
 
 // isKnownEmpty reports whether the buckets alone show that r has no selected copy. The range of an
 // empty receiver may be the whole ring, so it stops at the first bucket that may have one.
-func (x *sumReader) isKnownEmpty(r protocol.TokenRange, selects func(*placed) bool) bool {
+func (x *sumReader) isKnownEmpty(r protocol.TokenRange, selects func(*location) bool) bool {
 	// It has no budget for reads, because a copy that it found would be read again to be listed.
 	buckets := sumReader{cluster: x.cluster, copies: x.copies}
 	for _, t := range x.copies.sums.tables {
 		for part := range x.selectedParts(t, r, selects) {
-			if s, isKnown := buckets.sum(part, t.width); !isKnown || !s.sum.IsZero() {
+			if s, isKnown := buckets.sum(part, t.counts); !isKnown || !s.sum.IsZero() {
 				return false
 			}
 		}
@@ -281,15 +281,15 @@ func (x *sumReader) isKnownEmpty(r protocol.TokenRange, selects func(*placed) bo
 
 // selectedParts returns the parts of a table's buckets that are in r and whose locations meet a
 // condition.
-func (x *sumReader) selectedParts(t *bucketTable, r protocol.TokenRange, selects func(*placed) bool) iter.Seq[protocol.TokenRange] {
+func (x *sumReader) selectedParts(t *bucketTable, r protocol.TokenRange, selects func(*location) bool) iter.Seq[protocol.TokenRange] {
 	return func(yield func(protocol.TokenRange) bool) {
 		for rest := r; ; {
 			part, ok := t.firstPart(rest)
 			if !ok {
 				return
 			}
-			if p, arc := x.cluster.placeArc(part.First, t.width); selects(p) {
-				part = x.cluster.prefixWhere(part, t.width, selects)
+			if p, arc := x.cluster.placeArc(part.First, t.counts); selects(p) {
+				part = x.cluster.prefixWhere(part, t.counts, selects)
 				if !yield(part) {
 					return
 				}

@@ -59,7 +59,7 @@ func TestSumOfAnyRange(t *testing.T) {
 		have.Copies[i].Key.Type = "wide"
 	}
 	v := (&scene{ids: strings.Split("abcd", "")}).placement(1, 5, 0, protocol.Stable, "abcd", "abcd", "", map[string]int{"": 1, "wide": 2})
-	isHeld := func(p *placed) bool { return p.inBase }
+	isHeld := func(p *location) bool { return p.inBase }
 	draw := func() ring.Token {
 		return have.Copies[r.IntN(len(have.Copies))].Key.Token() + ring.Token(r.IntN(3)) - 1
 	}
@@ -138,7 +138,7 @@ func TestMalformedDigestsAreRejected(t *testing.T) {
 	a := withSums(Config{Self: "a", Incarnation: 1}, manyCopies(3), joinOfB(0))
 	for _, second := range []protocol.TokenRange{{First: 0, Last: 9}, {First: 9, Last: 20}, {First: 10, Last: 0}} {
 		digests := []protocol.Digest{{TokenRange: protocol.TokenRange{Last: 9}}, {TokenRange: second}}
-		code := a.sweep.comparison.admit(&protocol.Message{Version: 2}, width{2, 2}, digests)
+		code := a.sweep.comparison.admit(&protocol.Message{Version: 2}, replicaCounts{2, 2}, digests)
 		if code != protocol.CodeRejected || areConsecutive(digests, 0) {
 			t.Errorf("%v: got %s for a Compare and %t for a Pull, want rejected and false", second, code, areConsecutive(digests, 0))
 		}

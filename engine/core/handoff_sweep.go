@@ -56,7 +56,7 @@ type sweep struct {
 	expediter                         expediter
 
 	// The scan of the copies:
-	comparison       comparison
+	comparison       rangeComparison
 	stageBegan       protocol.Time   // see yieldsToSwitch
 	lastChangeOnRing uint64          // see awaitsEndOfChange
 	retry            retry           // when a comparison that has skipped members is repeated
@@ -259,13 +259,13 @@ func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
 	offeredBefore := w.orphans
 	next, done := rangeWalk{
 		from: protocol.Position{At: uint64(r.First), Key: r.firstKey}, to: r.Last, budget: *budget,
-		selects: func(*placed) bool { return true },
-		visit: func(e *protocol.Entry, p *placed) bool {
+		selects: func(*location) bool { return true },
+		visit: func(e *protocol.Entry, p *location) bool {
 			*budget--
 			if e.Large { // its pages are read, and may take megabytes
 				*budget -= largeCopyCost
 			}
-			if w.cluster.placement.width(e.Key.Type) == r.width { // the sums say nothing about others
+			if w.cluster.placement.countsOf(e.Key.Type) == r.counts { // the sums say nothing about others
 				w.sweepCopy(e, p, r)
 			}
 			return *budget > 0 && w.mayOffer()
@@ -277,7 +277,7 @@ func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
 		scanned.Last = ring.Token(next.At)
 	}
 	if w.orphans > offeredBefore {
-		w.noteOffering(scanned, r.width)
+		w.noteOffering(scanned, r.counts)
 	}
 	r.First = ring.Token(next.At)
 	r.firstKey = next.Key
@@ -286,12 +286,12 @@ func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
 
 // noteOffering records a range in which the scan has offered orphans. It joins the parts of a scan
 // that share a token, so that the next scan reads no copy twice.
-func (w *sweep) noteOffering(tokens protocol.TokenRange, of width) {
-	if n := len(w.offering); n > 0 && w.offering[n-1].width == of && w.offering[n-1].Last == tokens.First {
+func (w *sweep) noteOffering(tokens protocol.TokenRange, of replicaCounts) {
+	if n := len(w.offering); n > 0 && w.offering[n-1].counts == of && w.offering[n-1].Last == tokens.First {
 		w.offering[n-1].Last = tokens.Last
 		return
 	}
-	r := comparedRange{Digest: protocol.Digest{TokenRange: tokens}, width: of, differs: true}
+	r := comparedRange{Digest: protocol.Digest{TokenRange: tokens}, counts: of, differs: true}
 	w.offering = append(w.offering, r)
 }
 
@@ -301,8 +301,8 @@ const maxSampledOrphans = 16
 
 // sweepCopy hands over or drops a copy in the range r that no longer belongs on this member, or
 // offers one that stays to the replicas that may lack it.
-func (w *sweep) sweepCopy(e *protocol.Entry, p *placed, r *comparedRange) {
-	if p.stays {
+func (w *sweep) sweepCopy(e *protocol.Entry, p *location, r *comparedRange) {
+	if p.staysHere {
 		if w.handover.needsRepair(e.Meta.Stamp, p) {
 			s := w.copies.slotOf(e)
 			w.handover.startRepair(s, w.handover.repairRecipients(s, p))

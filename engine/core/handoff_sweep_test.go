@@ -425,7 +425,7 @@ func TestBusyTicks(t *testing.T) {
 			t.Errorf("a %s: b and c have not repaired the copies of d", name)
 		}
 		for _, c := range a.Snapshot() {
-			if !a.cluster.placeKey(c.Key.Token(), c.Key).stays {
+			if !a.cluster.placeKey(c.Key.Token(), c.Key).staysHere {
 				t.Errorf("a %s: it still has %v", name, c.Key)
 			}
 		}

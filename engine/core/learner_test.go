@@ -191,7 +191,7 @@ func TestOwnerAsksLearnerAgainOnlyIfItIsNeeded(t *testing.T) {
 	}{
 		{"may answer", func(*solo, uint64) {}, ""},
 		{"is down", func(s *solo, _ uint64) { s.markDown("c") }, "cd"},
-		{"is unreachable", func(s *solo, _ uint64) { s.scene.know(Reach{Apart: [][2]string{{"a", "c"}}}, "a") }, "cd"},
+		{"is unreachable", func(s *solo, _ uint64) { s.scene.know(Reach{Unreachable: [][2]string{{"a", "c"}}}, "a") }, "cd"},
 		{"is full", func(s *solo, _ uint64) { s.fillDisk("c") }, "cd"},
 		{"has not filled the key", func(s *solo, op uint64) { s.answerRound(op, protocol.CodeReceiving, "c") }, "cd"},
 	} {

@@ -238,7 +238,7 @@ func (m *mailboxes) watchDeadline(a *activation, at protocol.Time) {
 	isEarliest := a.watched == 0 || at < a.watched
 	if hasWork && isEarliest {
 		a.watched = max(at, 1)
-		m.env.timers.set(at, timer{kind: timerHeld, id: a.id})
+		m.env.timers.set(at, timer{kind: timerMailbox, id: a.id})
 	}
 }
 

@@ -316,7 +316,7 @@ func (o *owner) repair(a *activation) {
 	}
 	p := o.cluster.place(a.slot)
 	var lagging []string
-	for _, id := range union(p.s, p.sn) {
+	for _, id := range union(p.base, p.joint) {
 		if a.needsRepair(id) && !o.cluster.isDown(id) { // the sweep repairs a member that was down
 			lagging = append(lagging, id)
 		}
@@ -329,7 +329,7 @@ func (o *owner) repair(a *activation) {
 		a.tries++
 		return
 	}
-	if len(lagging) > 0 && p.stays {
+	if len(lagging) > 0 && p.staysHere {
 		// Offer it to all replicas, because the local copy may be the one that is behind.
 		o.handover.startRepair(a.slot, nil)
 	}
@@ -432,7 +432,7 @@ func (o *owner) end(a *activation, reason string) {
 	if commitInFlight && a.slot.stamp.Less(a.round.stamp) {
 		o.lastUnstored = higher(o.lastUnstored, a.epoch)
 	}
-	if (a.missed || commitInFlight) && o.cluster.place(a.slot).stays {
+	if (a.missed || commitInFlight) && o.cluster.place(a.slot).staysHere {
 		o.handover.startRepair(a.slot, nil)
 	}
 }

@@ -26,25 +26,25 @@ type placement struct {
 	// this one. The replica sets of every key are then assumed to have changed.
 	skippedVersions bool
 	// trimmed is true if old placements were dropped from cluster.hist when this one was adopted.
-	// That may have raised the fences of keys (see placed.fence).
+	// That may have raised the fences of keys (see location.fence).
 	trimmed bool
 	// sameIncarnations is true if the members and their incarnations are the same as in the
 	// previous placement.
 	sameIncarnations bool
 	partialTypes     partialTypes
 	named            string // cached result of where, "" until the first call
-	// lastType and lastWidth cache the last result of width, because consecutive lookups are
+	// lastType and lastCounts cache the last result of countsOf, because consecutive lookups are
 	// mostly for the same type.
 	lastType   string
-	lastWidth  width
+	lastCounts replicaCounts
 	lastListed *protocol.MemberInfo // cache for lists; consecutive messages mostly have the same sender
 }
 
-// width holds the number of replicas that the keys of a type have on the base ring and on the next
+// replicaCounts holds the number of replicas that the keys of a type have on the base ring and on the next
 // ring.
-type width struct{ base, next int }
+type replicaCounts struct{ base, next int }
 
-func (w width) compare(o width) int {
+func (w replicaCounts) compare(o replicaCounts) int {
 	return cmp.Or(cmp.Compare(w.base, o.base), cmp.Compare(w.next, o.next))
 }
 
@@ -106,7 +106,7 @@ func sameLayout(a, b *protocol.Placement) bool {
 func sameCounts(a, b *protocol.Placement) bool {
 	for _, counts := range [4]map[string]int{a.Replicas, a.NextReplicas, b.Replicas, b.NextReplicas} {
 		for typ := range counts {
-			if widthOf(a, typ) != widthOf(b, typ) {
+			if replicaCountsOf(a, typ) != replicaCountsOf(b, typ) {
 				return false
 			}
 		}
@@ -114,9 +114,9 @@ func sameCounts(a, b *protocol.Placement) bool {
 	return true
 }
 
-// widthOf returns the replica counts of an actor type.
-func widthOf(p *protocol.Placement, typ string) width {
-	w := width{countOf(p.Replicas, typ), countOf(p.Replicas, typ)}
+// replicaCountsOf returns the replica counts of an actor type.
+func replicaCountsOf(p *protocol.Placement, typ string) replicaCounts {
+	w := replicaCounts{countOf(p.Replicas, typ), countOf(p.Replicas, typ)}
 	if p.NextReplicas != nil {
 		w.next = countOf(p.NextReplicas, typ)
 	}
@@ -130,29 +130,29 @@ func countOf(counts map[string]int, typ string) int {
 	return max(1, counts[""])
 }
 
-// width returns the replica counts of an actor type.
-func (p *placement) width(typ string) width {
-	if p.lastWidth.base == 0 || p.lastType != typ {
+// replicaCounts returns the replica counts of an actor type.
+func (p *placement) countsOf(typ string) replicaCounts {
+	if p.lastCounts.base == 0 || p.lastType != typ {
 		p.lastType = typ
-		p.lastWidth = widthOf(p.Placement, typ)
+		p.lastCounts = replicaCountsOf(p.Placement, typ)
 	}
-	return p.lastWidth
+	return p.lastCounts
 }
 
 // pinned reports whether the keys of a type are pinned keys (see Pinned).
-func (p *placement) pinned(typ string) bool { return p.width(typ).base == Pinned }
+func (p *placement) pinned(typ string) bool { return p.countsOf(typ).base == Pinned }
 
-// distinctWidths returns the distinct replica counts in use, in ascending order. Pinned types are ignored.
-func distinctWidths(p *protocol.Placement) []width {
-	out := []width{widthOf(p, "")}
+// distinctReplicaCounts returns the distinct replica counts in use, in ascending order. Pinned types are ignored.
+func distinctReplicaCounts(p *protocol.Placement) []replicaCounts {
+	out := []replicaCounts{replicaCountsOf(p, "")}
 	for _, counts := range [2]map[string]int{p.Replicas, p.NextReplicas} {
 		for typ := range counts {
-			if w := widthOf(p, typ); w.base > 0 && !slices.Contains(out, w) {
+			if w := replicaCountsOf(p, typ); w.base > 0 && !slices.Contains(out, w) {
 				out = append(out, w)
 			}
 		}
 	}
-	slices.SortFunc(out, width.compare)
+	slices.SortFunc(out, replicaCounts.compare)
 	return out
 }
 
@@ -168,7 +168,7 @@ func hasPinnedTypes(p *protocol.Placement) bool {
 
 // sets returns the replica sets whose quorums count for a token. In the switch stage these are the
 // sets on Base and on Next; otherwise both results are the set on Base.
-func (p *placement) sets(t ring.Token, w width) (s, sn []string) {
+func (p *placement) sets(t ring.Token, w replicaCounts) (s, sn []string) {
 	s = p.now.Replicas(t, w.base)
 	if p.Stage == protocol.Switch {
 		return s, p.then.Replicas(t, w.next)
@@ -207,7 +207,7 @@ func (p *placement) up(s []string) []string {
 
 // sameSets reports whether token t has the same replica sets, with the same incarnations, in a and
 // b. b must be the placement directly before a.
-func sameSets(a, b *placement, t ring.Token, w width) bool {
+func sameSets(a, b *placement, t ring.Token, w replicaCounts) bool {
 	as, asn := a.sets(t, w)
 	bs, bsn := b.sets(t, w)
 	if !equalSets(as, bs) || !equalSets(asn, bsn) {
@@ -264,7 +264,7 @@ func (p *placement) sameOwners(old *placement) bool {
 
 // sameQuorums reports whether activations can continue unchanged after old, the previous
 // placement. Every key must have the same owner, the same quorums, and the same oldest placement
-// version that its replicas accept (placed.fence).
+// version that its replicas accept (location.fence).
 func (p *placement) sameQuorums(old *placement) bool {
 	return !p.trimmed && !p.fencesAll && p.sameOwners(old) && p.Stage != protocol.Switch && old.Stage != protocol.Switch
 }

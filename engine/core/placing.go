@@ -9,17 +9,17 @@ import (
 )
 
 // cluster is this member's view of the cluster: the placements it has adopted, and which members
-// can reach each other. From these it computes the location of each key (see placed).
+// can reach each other. From these it computes the location of each key (see location).
 type cluster struct {
 	env *env
 
 	placement *placement
-	gen       uint64                // generation; incremented whenever keys may have moved
-	hist      []*placement          // adopted placements, oldest first; the last is the current one
-	arcs      arcs                  // locations by token range, cached for generation gen
-	known     map[typePlace]*placed // locations that depend on the type or pinned member, for gen
-	recent    [recentPlaces]*placed // interned locations, by a hash of their replica sets
-	rings     []*ring.Ring          // the distinct rings in hist, and those of later steps
+	gen       uint64                  // generation; incremented whenever keys may have moved
+	hist      []*placement            // adopted placements, oldest first; the last is the current one
+	arcs      arcs                    // locations by token range, cached for generation gen
+	known     map[typePlace]*location // locations that depend on the type or pinned member, for gen
+	recent    [recentPlaces]*location // interned locations, by a hash of their replica sets
+	rings     []*ring.Ring            // the distinct rings in hist, and those of later steps
 	links     links
 	full      []string    // see Reach.Full
 	past      []pastLinks // earlier states of links, oldest first
@@ -31,7 +31,7 @@ type cluster struct {
 }
 
 func newCluster(e *env) *cluster {
-	return &cluster{env: e, peers: map[string]*peer{}, known: map[typePlace]*placed{}}
+	return &cluster{env: e, peers: map[string]*peer{}, known: map[typePlace]*location{}}
 }
 
 // enter makes v the current placement, unless it is outdated or invalid. It reports whether
@@ -85,18 +85,18 @@ func (c *cluster) placeAgain() {
 	clear(c.known)
 }
 
-// placed says where the keys of one token range are located: their replica sets and their owner.
+// location says where the keys of one token range are located: their replica sets and their owner.
 // It is immutable, shared by many keys, and valid until keys may have moved.
-type placed struct {
-	// s is the replica set on Base. sn is the set on Next in the switch stage, and otherwise the
+type location struct {
+	// base is the replica set on Base. sn is the set on Next in the switch stage, and otherwise the
 	// same slice as s. A quorum is needed in both.
-	s, sn  []string
-	coming []string // replica set on Next, in any stage
-	up     []string // members of s that are neither down nor refilling
-	owner  string   // the best member of up that can run the key's type, or ""; see ownerBy
-	inBase bool     // this member is in s
-	counts bool     // this member is in s or sn, so it counts towards quorums
-	stays  bool     // this member is in a replica set on Base, on Next, or on a later ring of the change
+	base, joint []string
+	next        []string // replica set on Next, in any stage
+	up          []string // members of s that are neither down nor refilling
+	owner       string   // the best member of up that can run the key's type, or ""; see ownerBy
+	inBase      bool     // this member is in s
+	counts      bool     // this member is in s or sn, so it counts towards quorums
+	staysHere   bool     // this member is in a replica set on Base, on Next, or on a later ring of the change
 	// fence is the last placement version at which s, sn or an incarnation in them changed, or may
 	// have. Replicas reject requests sent under an older version.
 	fence uint64
@@ -106,21 +106,21 @@ type placed struct {
 // sameSets reports whether two token ranges have the same replica sets and everything else that
 // locates their keys, so that they can share one value. The fields that it does not compare are
 // derived from those that it does.
-func (p *placed) sameSets(o *placed) bool {
-	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays &&
-		equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
+func (p *location) sameSets(o *location) bool {
+	return p.gen == o.gen && p.fence == o.fence && p.staysHere == o.staysHere &&
+		equalSets(p.base, o.base) && equalSets(p.next, o.next)
 }
 
 // recentPlaces is the size of the cache that lets token ranges with equal replica sets share one
-// placed value. Each shard of a member has about a thousand ranges, but a small cluster has only a
+// location value. Each shard of a member has about a thousand ranges, but a small cluster has only a
 // few distinct values.
 const recentPlaces = 256
 
 // intern interns p, so that token ranges with equal replica sets share one value. The result also
 // has the owner and the other derived fields set.
-func (c *cluster) intern(p placed) *placed {
+func (c *cluster) intern(p location) *location {
 	h := p.fence
-	for _, set := range [...][]string{p.s, p.coming} {
+	for _, set := range [...][]string{p.base, p.next} {
 		for _, id := range set {
 			h = hashText(h, id)
 		}
@@ -136,10 +136,10 @@ func (c *cluster) intern(p placed) *placed {
 
 // derive computes from the replica sets of p which replicas are up, which one is the owner, and
 // whether this member is among them.
-func (c *cluster) derive(p *placed, typ string) {
-	p.inBase = slices.Contains(p.s, c.env.cfg.Self)
-	p.counts = p.inBase || slices.Contains(p.sn, c.env.cfg.Self)
-	p.up = c.placement.up(p.s)
+func (c *cluster) derive(p *location, typ string) {
+	p.inBase = slices.Contains(p.base, c.env.cfg.Self)
+	p.counts = p.inBase || slices.Contains(p.joint, c.env.cfg.Self)
+	p.up = c.placement.up(p.base)
 	p.owner, _ = c.ownerBy(&c.links, p, typ)
 }
 
@@ -258,16 +258,16 @@ func (c *cluster) emit(x Send) {
 
 // place returns the current replica sets and owner of a slot's key. The result is cached in the
 // slot.
-func (c *cluster) place(s *slot) *placed {
-	if s.placed == nil || s.placed.gen != c.gen {
-		s.placed = c.placeKey(s.token, s.id)
+func (c *cluster) place(s *slot) *location {
+	if s.location == nil || s.location.gen != c.gen {
+		s.location = c.placeKey(s.token, s.id)
 	}
-	return s.placed
+	return s.location
 }
 
 // placeKey returns the current replica sets and owner of the key k, whose token is t.
-func (c *cluster) placeKey(t ring.Token, k protocol.Key) *placed {
-	w := c.placement.width(k.Type)
+func (c *cluster) placeKey(t ring.Token, k protocol.Key) *location {
+	w := c.placement.countsOf(k.Type)
 	if w.base == Pinned {
 		return c.placePinned(k)
 	}
@@ -281,7 +281,7 @@ const Pinned = -1
 
 // placePinned returns the replica set and owner of a pinned key. All keys of a type that are
 // pinned to the same member share one cached result.
-func (c *cluster) placePinned(k protocol.Key) *placed {
+func (c *cluster) placePinned(k protocol.Key) *location {
 	at := typePlace{typ: k.Type, member: protocol.PinnedTo(k)}
 	if p := c.known[at]; p != nil {
 		return p
@@ -295,15 +295,15 @@ func (c *cluster) placePinned(k protocol.Key) *placed {
 
 // pinnedTo computes the replica set and owner of the keys that are pinned to the given member. The
 // member holds them as long as it is on the base, next or target ring.
-func (c *cluster) pinnedTo(id, typ string) *placed {
+func (c *cluster) pinnedTo(id, typ string) *location {
 	v := c.placement
-	p := &placed{fence: c.hist[0].Version, gen: c.gen}
+	p := &location{fence: c.hist[0].Version, gen: c.gen}
 	if v.base.Has(id) || v.next.Has(id) || v.target.Has(id) {
-		p.s = []string{id}
+		p.base = []string{id}
 	}
-	p.sn = p.s
-	p.coming = p.s
-	p.stays = len(p.s) > 0 && id == c.env.cfg.Self
+	p.joint = p.base
+	p.next = p.base
+	p.staysHere = len(p.base) > 0 && id == c.env.cfg.Self
 	c.derive(p, typ)
 	// The key never moves, so its fence is the last version at which its member may have lost its
 	// data.
@@ -320,24 +320,24 @@ func (c *cluster) pinnedTo(id, typ string) *placed {
 
 // placeToken returns the replica sets of token t for the replica counts w. It caches them for the
 // whole arc around t, which it leaves in c.arcs.last.
-func (c *cluster) placeToken(t ring.Token, w width) *placed {
+func (c *cluster) placeToken(t ring.Token, w replicaCounts) *location {
 	if a := &c.arcs.last; a.has(t, w) {
-		return a.placed
+		return a.location
 	}
 	a := c.arcs.entry(t)
 	if !a.has(t, w) {
-		p := placed{coming: c.placement.then.Replicas(t, w.next), fence: c.fence(t, w), gen: c.gen}
-		p.s, p.sn = c.placement.sets(t, w)
+		p := location{next: c.placement.then.Replicas(t, w.next), fence: c.fence(t, w), gen: c.gen}
+		p.base, p.joint = c.placement.sets(t, w)
 		self := c.env.cfg.Self
-		p.stays = slices.Contains(p.s, self) || slices.Contains(p.coming, self) || c.placement.holdsLater(t, w)
-		*a = arc{first: 0, last: lastToken, width: w, placed: c.intern(p)}
+		p.staysHere = slices.Contains(p.base, self) || slices.Contains(p.next, self) || c.placement.holdsLater(t, w)
+		*a = arc{first: 0, last: lastToken, replicas: w, location: c.intern(p)}
 		// The fence depends on earlier rings too, so the arc must lie within one range of each.
 		for _, r := range c.rings {
 			a.narrow(r, t)
 		}
 	}
 	c.arcs.last = *a
-	return a.placed
+	return a.location
 }
 
 // hasCounted reports whether a member was part of quorums in the current or a recent placement.
@@ -349,7 +349,7 @@ func (c *cluster) hasCounted(id string) bool {
 
 // fence returns the last placement version at which the replica sets of token t changed, or may
 // have. Replicas reject requests that were sent under an older version.
-func (c *cluster) fence(t ring.Token, w width) uint64 {
+func (c *cluster) fence(t ring.Token, w replicaCounts) uint64 {
 	for i := len(c.hist) - 1; i > 0; i-- {
 		after := c.hist[i]
 		before := c.hist[i-1]
@@ -397,13 +397,13 @@ func (c *cluster) formerOwner(s *slot) string {
 
 // ownerThen returns the owner of a key under an earlier placement h and earlier reachability l.
 func (c *cluster) ownerThen(h *placement, l *links, s *slot) string {
-	w := widthOf(h.Placement, s.id.Type)
+	w := replicaCountsOf(h.Placement, s.id.Type)
 	if l.isHealthy() {
 		return h.owner(h.now.Replicas(s.token, w.base), s.id.Type)
 	}
-	p := &placed{} // has only what ownerBy needs
-	p.s, p.sn = h.sets(s.token, w)
-	p.up = h.up(p.s)
+	p := &location{} // has only what ownerBy needs
+	p.base, p.joint = h.sets(s.token, w)
+	p.up = h.up(p.base)
 	o, how := c.ownerBy(l, p, s.id.Type)
 	if o == c.env.cfg.Self && how >= fitNoMajority { // this member was cut off, so another one owned the key
 		for _, id := range p.up {

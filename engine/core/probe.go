@@ -62,9 +62,9 @@ func (o *owner) isProbeFeasible(s *slot, stamp protocol.Stamp) bool {
 
 // formerWriter returns the member that wrote a stamp, if it is no replica at p and may have a later write
 // of its own. Otherwise it returns "". A member that has departed never uses its copies again.
-func (c *cluster) formerWriter(p *placed, stamp protocol.Stamp) string {
+func (c *cluster) formerWriter(p *location, stamp protocol.Stamp) string {
 	id := stamp.Epoch.Member
-	if slices.Contains(p.s, id) || slices.Contains(p.sn, id) {
+	if slices.Contains(p.base, id) || slices.Contains(p.joint, id) {
 		return ""
 	}
 	if _, isListed := c.placement.Member(id); !isListed || c.peer(id).handedOverAt >= p.fence {
@@ -188,7 +188,7 @@ func (o *owner) hasProbeQuorum(a *activation) bool {
 	}
 	// A member that gains the key need not have filled it. It would have refused if it had a later write.
 	hasNoLaterWrite := func(id string) bool {
-		return a.hasAcked(id) || a.hasAnswered(id, protocol.CodeReceiving) && !slices.Contains(p.s, id)
+		return a.hasAcked(id) || a.hasAnswered(id, protocol.CodeReceiving) && !slices.Contains(p.base, id)
 	}
 	return o.cluster.quorum(p, W, a.hasAcked) && o.cluster.quorum(p, o.probeQuorum(a.stamp), hasNoLaterWrite)
 }

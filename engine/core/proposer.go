@@ -54,7 +54,7 @@ func (pr *proposer) newOp(a *activation) {
 // it decides how long to wait for the others.
 func (pr *proposer) noteAnswer(a *activation, x replicaAnswer) {
 	a.recordAnswer(x)
-	if set := pr.cluster.place(a.slot).s; countWhere(set, a.hasAcked) >= W(len(set)) {
+	if set := pr.cluster.place(a.slot).base; countWhere(set, a.hasAcked) >= W(len(set)) {
 		wait := max(minorityFactor*(pr.env.now-a.began), minMinorityWait)
 		a.giveUp = min(a.giveUp, a.began+wait)
 	}
@@ -85,7 +85,7 @@ func (pr *proposer) scheduleRetry(a *activation, d protocol.Time) {
 		return
 	}
 	a.due = pr.env.now + d
-	pr.env.timers.set(a.due, timer{kind: timerAct, id: a.op})
+	pr.env.timers.set(a.due, timer{kind: timerResend, id: a.op})
 }
 
 // scheduleResend schedules the next attempt of the activation's request, with exponential backoff
@@ -150,7 +150,7 @@ func (pr *proposer) sendPrepare(a *activation) {
 // sendToUnacked sends a request to the members of both replica sets that have not agreed yet.
 func (pr *proposer) sendToUnacked(a *activation, b protocol.Body) {
 	p := pr.cluster.place(a.slot)
-	for _, id := range union(p.s, p.sn) {
+	for _, id := range union(p.base, p.joint) {
 		if pr.mustAsk(a, id) {
 			pr.cluster.send(id, b)
 		}
@@ -166,7 +166,7 @@ func (pr *proposer) mustAsk(a *activation, id string) bool {
 	if a.hasAcked(id) {
 		return false
 	}
-	return !pr.isRepeat(a) || slices.Contains(pr.cluster.place(a.slot).s, id) || pr.quorumNeedsLearner(a)
+	return !pr.isRepeat(a) || slices.Contains(pr.cluster.place(a.slot).base, id) || pr.quorumNeedsLearner(a)
 }
 
 // quorumNeedsLearner reports whether the activation's request needs a replica that may not have filled the key.
@@ -174,7 +174,7 @@ func (pr *proposer) mustAsk(a *activation, id string) bool {
 func (pr *proposer) quorumNeedsLearner(a *activation) bool {
 	p := pr.cluster.place(a.slot)
 	mayAck := func(id string) bool {
-		isAwaited := a.answer(id) == nil && slices.Contains(p.s, id)
+		isAwaited := a.answer(id) == nil && slices.Contains(p.base, id)
 		return a.hasAcked(id) || isAwaited && pr.cluster.isReady(id) && !pr.cluster.isFull(id)
 	}
 	return pr.isOverdue(a) || !pr.cluster.quorum(p, W, mayAck)
@@ -215,7 +215,7 @@ func (pr *proposer) sendRounds() {
 			continue // the round was completed or abandoned within this Step
 		}
 		p := pr.cluster.place(a.slot)
-		for _, id := range union(p.s, p.sn) {
+		for _, id := range union(p.base, p.joint) {
 			if id != pr.env.cfg.Self && pr.mustAsk(a, id) {
 				pr.sendRoundTo(a, id)
 			}
@@ -273,10 +273,10 @@ func (pr *proposer) sendWhole(to string, k protocol.Key, op uint64) {
 // reports whether it has.
 func (pr *proposer) closeIfAllAcked(a *activation) bool {
 	p := pr.cluster.place(a.slot)
-	if len(a.answers) < len(p.s) {
+	if len(a.answers) < len(p.base) {
 		return false
 	}
-	for _, id := range union(p.s, p.sn) {
+	for _, id := range union(p.base, p.joint) {
 		if a.needsRepair(id) {
 			return false
 		}
@@ -297,7 +297,7 @@ func (pr *proposer) recordLateAnswer(a *activation, from string, code protocol.C
 
 // reviewRound restarts the activation's request in flight if the key's quorums have changed.
 // Answers given under different quorum configurations must not be counted together.
-func (pr *proposer) reviewRound(a *activation, p *placed) {
+func (pr *proposer) reviewRound(a *activation, p *location) {
 	awaitsAnswers := a.op != 0
 	if a.version == p.fence || !awaitsAnswers {
 		return

@@ -134,17 +134,17 @@ func (c *Core) Explain(k protocol.Key) Explanation {
 	e.Version = c.cluster.placement.Version
 	e.Stage = c.cluster.placement.Stage
 	e.Owner = p.owner
-	e.Base = p.s
-	e.Next = p.coming
-	e.Stays = p.stays
-	e.Destination = c.cluster.placement.owner(p.coming, k.Type)
+	e.Base = p.base
+	e.Next = p.next
+	e.Stays = p.staysHere
+	e.Destination = c.cluster.placement.owner(p.next, k.Type)
 	e.Copy = protocol.CopyMeta{Promised: c.copies.effective(s), Stamp: s.stamp}
 	e.Pages = s.pages.Len()
 	e.Filled = c.cluster.registered() && c.receiver.filledKey(s)
 	switch {
 	case p.owner == "":
 		e.Why = c.cluster.noOwnerReason(k, p)
-		e.IsBlocked = len(p.s) > 0 // otherwise the caller has pinned the key to a name that is no member
+		e.IsBlocked = len(p.base) > 0 // otherwise the caller has pinned the key to a name that is no member
 	case s.act != nil:
 		e.Activation = s.act.state.String()
 		e.Epoch = s.act.epoch
@@ -155,8 +155,8 @@ func (c *Core) Explain(k protocol.Key) Explanation {
 			e.Why = s.act.waitReason(c.cluster)
 		}
 		e.IsBlocked = awaitsReplicas && s.act.tries > 1 && s.act.executing == nil
-	case p.owner == c.env.cfg.Self && c.cluster.remedy(p.s) != "": // an activation ends when its calls have failed
-		e.Why = fmt.Sprintf("too few members of %v are up and complete%s", p.s, c.cluster.remedy(p.s))
+	case p.owner == c.env.cfg.Self && c.cluster.remedy(p.base) != "": // an activation ends when its calls have failed
+		e.Why = fmt.Sprintf("too few members of %v are up and complete%s", p.base, c.cluster.remedy(p.base))
 		e.IsBlocked = true
 	case !e.Filled && p.counts:
 		// A member of S gets a missing key by a refill, and a new member of S' by the step's fill.
@@ -215,7 +215,7 @@ func (c *Core) Copies(q protocol.CopyQuery) (out protocol.Listing) {
 		}
 		s := c.copies.peek(q.Index.KeyOf(e.Key))
 		x := protocol.ListedCopy{Name: e.Key.Name, Stamp: s.stamp, Bytes: s.summary.Bytes}
-		if firstWithout(c.cluster.place(s).s, q.Without) == c.env.cfg.Self {
+		if firstWithout(c.cluster.place(s).base, q.Without) == c.env.cfg.Self {
 			// One replica sends the pages. The stamps of the others show whether they are current.
 			x.Pages = s.pages.All()
 		}
@@ -269,8 +269,8 @@ func (c *Core) Left(maximum int) []string {
 	for _, k := range c.sweep.sample {
 		s := c.copies.peek(k)
 		isOnlyStored := s.hasCopy() && s.act == nil // activations are listed above
-		if len(out) < maximum && isOnlyStored && !c.cluster.place(s).stays {
-			out = append(out, fmt.Sprintf("%s (not taken by all of %v)", s.id.Hashed(), c.cluster.place(s).s))
+		if len(out) < maximum && isOnlyStored && !c.cluster.place(s).staysHere {
+			out = append(out, fmt.Sprintf("%s (not taken by all of %v)", s.id.Hashed(), c.cluster.place(s).base))
 		}
 	}
 	return out

@@ -9,14 +9,14 @@ import (
 // quorum reports whether the members for which ok is true form a quorum of a key's replica set.
 // need returns the quorum size for a set of a given size. In the switch stage, a quorum is needed
 // in both the set on Base and the set on Next (joint consensus).
-func (c *cluster) quorum(p *placed, need func(int) int, ok func(id string) bool) bool {
+func (c *cluster) quorum(p *location, need func(int) int, ok func(id string) bool) bool {
 	// S takes part in every quorum, because an abort returns to it. Members that are down still
 	// count toward its size, or two quorums might not overlap.
-	if countWhere(p.s, ok) < need(len(p.s)) {
+	if countWhere(p.base, ok) < need(len(p.base)) {
 		return false
 	}
 	// S' must have every write of the switch stage, because it decides alone after the step.
-	return c.placement.Stage != protocol.Switch || countWhere(p.sn, ok) >= need(len(p.sn))
+	return c.placement.Stage != protocol.Switch || countWhere(p.joint, ok) >= need(len(p.joint))
 }
 
 // countWhere returns the number of members of a set for which ok is true.

@@ -12,7 +12,7 @@ import (
 // routed. It never affects quorums. Two members with different views may both try to own a key,
 // but only one of them can commit.
 type Reach struct {
-	Apart [][2]string // pairs of members that cannot reach each other, in any order
+	Unreachable [][2]string // pairs of members that cannot reach each other, in any order
 	// Yielding lists members that should own keys only if no other member can, because they are
 	// starting, have just come back, or are about to stop.
 	Yielding []string
@@ -23,14 +23,14 @@ type Reach struct {
 // Reach indexed for fast lookups. It is immutable. The zero value means that all members reach
 // each other.
 type links struct {
-	apart    map[[2]string]bool
-	yielding map[string]bool
+	unreachable map[[2]string]bool
+	yielding    map[string]bool
 }
 
 func newLinks(r Reach) links {
-	l := links{apart: map[[2]string]bool{}, yielding: map[string]bool{}}
-	for _, p := range r.Apart {
-		l.apart[pair(p[0], p[1])] = true
+	l := links{unreachable: map[[2]string]bool{}, yielding: map[string]bool{}}
+	for _, p := range r.Unreachable {
+		l.unreachable[pair(p[0], p[1])] = true
 	}
 	for _, id := range r.Yielding {
 		l.yielding[id] = true
@@ -42,15 +42,15 @@ func pair(a, b string) [2]string { return [2]string{min(a, b), max(a, b)} }
 
 // isHealthy reports whether the cluster is fully connected, and no member has asked to avoid
 // owning keys.
-func (l *links) isHealthy() bool { return len(l.apart)+len(l.yielding) == 0 }
+func (l *links) isHealthy() bool { return len(l.unreachable)+len(l.yielding) == 0 }
 
 func (l *links) equal(o *links) bool {
-	return maps.Equal(l.apart, o.apart) && maps.Equal(l.yielding, o.yielding)
+	return maps.Equal(l.unreachable, o.unreachable) && maps.Equal(l.yielding, o.yielding)
 }
 
 // connected reports whether two members can reach each other, as far as is known.
 func (l *links) connected(a, b string) bool {
-	return len(l.apart) == 0 || a == b || !l.apart[pair(a, b)]
+	return len(l.unreachable) == 0 || a == b || !l.unreachable[pair(a, b)]
 }
 
 // reachesMajority reports whether a member can reach a majority of a set.
@@ -109,12 +109,12 @@ func (c *cluster) setReach(r Reach) bool {
 	return true
 }
 
-func (c *cluster) fitness(l *links, m *protocol.MemberInfo, p *placed) fitness {
+func (c *cluster) fitness(l *links, m *protocol.MemberInfo, p *location) fitness {
 	id := m.ID
 	switch {
 	case c.nextHop(l, id, nil) == "":
 		return fitUnreachable
-	case !l.reachesMajority(id, p.s) || !l.reachesMajority(id, p.sn):
+	case !l.reachesMajority(id, p.base) || !l.reachesMajority(id, p.joint):
 		return fitNoMajority
 	case l.yielding[id] || m.Yields:
 		return fitYielding
@@ -124,14 +124,14 @@ func (c *cluster) fitness(l *links, m *protocol.MemberInfo, p *placed) fitness {
 
 // ownerBy returns the owner of a key under the reachability view l, and that owner's fitness. typ
 // is the key's type, or "" if all members can run it.
-func (c *cluster) ownerBy(l *links, p *placed, typ string) (owner string, how fitness) {
+func (c *cluster) ownerBy(l *links, p *location, typ string) (owner string, how fitness) {
 	if l.isHealthy() {
-		return c.placement.owner(p.s, typ), fit
+		return c.placement.owner(p.base, typ), fit
 	}
 	how = fitUnreachable + 1
 	for _, id := range p.up {
 		m, _ := c.placement.Member(id)
-		if f := c.fitness(l, &m, p); f < how && c.placement.canRun(m, typ, p.s) {
+		if f := c.fitness(l, &m, p); f < how && c.placement.canRun(m, typ, p.base) {
 			owner = id
 			how = f
 		}

@@ -50,13 +50,13 @@ func TestOwnerByConnections(t *testing.T) {
 		want string
 	}{
 		{"all is well", Reach{}, x},
-		{"one connection is broken", Reach{Apart: [][2]string{{x, y}}}, x},
-		{"the first reaches no other replica", Reach{Apart: [][2]string{{y, x}, {x, z}}}, y},
-		{"the first is gone", Reach{Apart: all(x)}, y},
-		{"two are gone", Reach{Apart: append(all(x), all(y)...)}, z},
+		{"one connection is broken", Reach{Unreachable: [][2]string{{x, y}}}, x},
+		{"the first reaches no other replica", Reach{Unreachable: [][2]string{{y, x}, {x, z}}}, y},
+		{"the first is gone", Reach{Unreachable: all(x)}, y},
+		{"two are gone", Reach{Unreachable: append(all(x), all(y)...)}, z},
 		{"the first is away", Reach{Yielding: []string{x}}, y},
 		{"all are away", Reach{Yielding: set}, x},
-		{"the others are away and the first is gone", Reach{Apart: all(x), Yielding: []string{y, z}}, y},
+		{"the others are away and the first is gone", Reach{Unreachable: all(x), Yielding: []string{y, z}}, y},
 	} {
 		s.know(c.r, s.ids...)
 		for _, id := range rest {
@@ -90,7 +90,7 @@ func TestWayAround(t *testing.T) {
 	}
 	cut := func(m protocol.Message) bool { return m.From == x && m.To == y || m.From == y && m.To == x }
 	s.drop = cut
-	s.know(Reach{Apart: [][2]string{{x, y}}}, s.ids...)
+	s.know(Reach{Unreachable: [][2]string{{x, y}}}, s.ids...)
 	s.step(y, s.now, &Call{ID: 1, Request: protocol.Request{Key: k, Method: "m"}, Deadline: s.now + 5000*ms})
 	s.run(s.now+200*ms, nil)
 	if want := []string{fmt.Sprint(y, set[2], true), fmt.Sprint(set[2], x, false)}; fmt.Sprint(asks) != fmt.Sprint(want) || replies != 1 {

@@ -105,9 +105,9 @@ func (c *Core) receiveTransfer(m *protocol.Message) {
 		c.handover.answered(m, b)
 	case *protocol.Purge:
 		c.tombstoneGC.purge(m, b)
-	case *protocol.Empty:
+	case *protocol.TombstoneCheck:
 		c.tombstoneGC.answerPoll(m, b)
-	case *protocol.Emptied:
+	case *protocol.TombstoneChecked:
 		c.tombstoneGC.answered(m, b)
 	}
 }
@@ -116,7 +116,7 @@ func isAnswer(b protocol.Body) bool {
 	switch b.(type) {
 	case *protocol.Answer, *protocol.Promise, *protocol.Accepted, *protocol.Confirmed, *protocol.Released,
 		*protocol.RangesCopied, *protocol.RangesDiffed, *protocol.KeyPulled, *protocol.Fetched,
-		*protocol.Compared, *protocol.Offered, *protocol.Emptied, *protocol.LossChecked:
+		*protocol.Compared, *protocol.Offered, *protocol.TombstoneChecked, *protocol.LossChecked:
 		return true
 	}
 	return false

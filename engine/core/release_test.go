@@ -49,7 +49,7 @@ func TestFormerOwnerIsGone(t *testing.T) {
 				var gone Reach
 				for _, id := range s.ids {
 					if id != former {
-						gone.Apart = append(gone.Apart, [2]string{former, id})
+						gone.Unreachable = append(gone.Unreachable, [2]string{former, id})
 					}
 				}
 				s.know(gone, s.ids...)

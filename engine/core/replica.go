@@ -38,7 +38,7 @@ func (r *replica) admit(m *protocol.Message, s *slot) protocol.Code {
 		}
 		return protocol.CodeReceiving
 	}
-	if r.cluster.placement.NoSingles && r.cluster.placement.width(s.id.Type).base == 1 {
+	if r.cluster.placement.NoSingles && r.cluster.placement.countsOf(s.id.Type).base == 1 {
 		// Handoff skips the ranges of single-replica keys until Raft has recorded that one is
 		// used. What this member stored before that would not move with the key.
 		r.receiver.report(protocol.ReportSingle)

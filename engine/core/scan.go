@@ -206,12 +206,12 @@ func (p *pass) advance(c *copies, x protocol.Index, to uint64, interval protocol
 // that a long scan can be done in parts. A part ends at a position, not at a token: callers can
 // compute any number of keys with the same token.
 type rangeWalk struct {
-	from    protocol.Position    // inclusive
-	to      ring.Token           // inclusive
-	budget  int                  // number of copies after which the part ends; at least 1
-	selects func(p *placed) bool // chooses the keys to visit by their location
+	from    protocol.Position      // inclusive
+	to      ring.Token             // inclusive
+	budget  int                    // number of copies after which the part ends; at least 1
+	selects func(p *location) bool // chooses the keys to visit by their location
 	// visit is called for each selected copy. The part ends once it has returned false.
-	visit func(e *protocol.Entry, p *placed) bool
+	visit func(e *protocol.Entry, p *location) bool
 }
 
 // These are the costs of reads and writes of the store. The unit is one entry of a scan.
@@ -265,8 +265,8 @@ func (s *slot) position() protocol.Position { return protocol.Position{At: uint6
 // no key of any type there. If so, it returns the last token of that range.
 func (w *rangeWalk) skip(view *cluster, t ring.Token) (last ring.Token, ok bool) {
 	last = lastToken
-	for _, width := range view.placement.widths {
-		p, arc := view.placeArc(t, width)
+	for _, counts := range view.placement.counts {
+		p, arc := view.placeArc(t, counts)
 		if w.selects(p) {
 			return t, false
 		}

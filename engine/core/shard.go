@@ -20,11 +20,11 @@ func (h *cachedToken) of(k *protocol.Key) ring.Token {
 	return ring.Token(*h)
 }
 
-// Takers returns the shards that an input must be passed to, as a bitmask. Most inputs go to one
+// ShardsOf returns the shards that an input must be passed to, as a bitmask. Most inputs go to one
 // shard. Placements, ticks and connectivity events go to all. A Group goes to every shard that has
-// a message in it, and each Core skips the messages of other shards. Takers caches the key's token
+// a message in it, and each Core skips the messages of other shards. ShardsOf caches the key's token
 // in a Call, so the Call must not be used concurrently.
-func Takers(in Input, shards int) uint64 {
+func ShardsOf(in Input, shards int) uint64 {
 	switch in := in.(type) {
 	case *Recv:
 		return 1 << in.Msg.Shard

@@ -39,7 +39,7 @@ func (c *Core) SumsMatchCopies() bool {
 		return true
 	})
 	for _, t := range kept.tables {
-		if !slices.EqualFunc(t.groups[:], scanned.table(t.width).groups[:], slices.Equal) {
+		if !slices.EqualFunc(t.groups[:], scanned.table(t.counts).groups[:], slices.Equal) {
 			return false
 		}
 	}

@@ -39,7 +39,7 @@ func (c *Core) BucketSums(types []string, from ring.Token, limit int) (out []Buc
 		r = t.limit(r, limit)
 	}
 	for _, t := range s.tables {
-		group := groupOf(p, types, t.width)
+		group := groupOf(p, types, t.counts)
 		for tokens, b := range t.overlapping(r) {
 			out = append(out, BucketSum{First: tokens.First, Group: group, Sum: b.sum, Copies: int(b.copies)})
 		}
@@ -76,8 +76,8 @@ func (c *Core) scanSums(types []string, first ring.Token, limit int) (_ *sums, l
 	return &s, last
 }
 
-func groupOf(p *placement, types []string, w width) int {
-	return slices.IndexFunc(types, func(typ string) bool { return p.width(typ) == w })
+func groupOf(p *placement, types []string, w replicaCounts) int {
+	return slices.IndexFunc(types, func(typ string) bool { return p.countsOf(typ) == w })
 }
 
 // HashedCopy is a copy with what it adds to the sum of its bucket.
@@ -106,11 +106,11 @@ func (c *Core) HashedCopies(types []string, from protocol.Position, to ring.Toke
 	bytesRead := 0
 	return rangeWalk{
 		from: from, to: to, budget: c.env.memberWalkBudget(),
-		selects: func(*placed) bool { return true },
-		visit: func(e *protocol.Entry, _ *placed) bool {
+		selects: func(*location) bool { return true },
+		visit: func(e *protocol.Entry, _ *location) bool {
 			s, ok := byType[e.Key.Type]
 			if !ok {
-				s = selection{groupOf(p, types, p.width(e.Key.Type)), slices.Contains(types, e.Key.Type)}
+				s = selection{groupOf(p, types, p.countsOf(e.Key.Type)), slices.Contains(types, e.Key.Type)}
 				byType[e.Key.Type] = s
 			}
 			x := HashedCopy{Key: e.Key, Stamp: e.Meta.Stamp, Group: s.group}

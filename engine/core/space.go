@@ -31,7 +31,7 @@ func (c *cluster) neededFullReplica(s *slot, owner string) string {
 	if c.quorum(p, W, hasSpace) {
 		return ""
 	}
-	for _, id := range union(p.s, p.sn) {
+	for _, id := range union(p.base, p.joint) {
 		if c.isFull(id) && !c.isDown(id) {
 			return id
 		}

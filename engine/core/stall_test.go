@@ -211,8 +211,8 @@ func agree(b protocol.Body) protocol.Body {
 		return &protocol.Confirmed{Op: b.Op, Key: b.Key, Promised: b.Epoch}
 	case *protocol.Release:
 		return &protocol.Released{Op: b.Op, Key: b.Key}
-	case *protocol.Empty:
-		return &protocol.Emptied{Seq: b.Seq}
+	case *protocol.TombstoneCheck:
+		return &protocol.TombstoneChecked{Seq: b.Seq}
 	case *protocol.Compare: // so that all copies are offered
 		return &protocol.Compared{Seq: b.Seq, Differs: slices.Repeat([]bool{true}, len(b.Digests))}
 	case *protocol.Offer:

@@ -366,7 +366,7 @@ func TestFailedReadStopsTheCore(t *testing.T) {
 		"fetch":       &protocol.Fetch{Keys: []protocol.Key{k}},
 		"offer":       &protocol.Offer{Entries: []protocol.SentCopy{{Key: k}}},
 		"compare":     &protocol.Compare{Replicas: 2, NextReplicas: 2, Digests: digestFrom(k.Token())},
-		"GC poll":     &protocol.Empty{Copies: []protocol.SentCopy{{Key: k}}},
+		"GC poll":     &protocol.TombstoneCheck{Copies: []protocol.SentCopy{{Key: k}}},
 	} {
 		a := newSingle(Config{Self: "a", Incarnation: 1}, 0, manyCopies(3))
 		a.Step(0, &PlacementChanged{Placement: joinOfB(0)}, nil)

@@ -12,15 +12,15 @@ type timer struct {
 type timerKind uint8
 
 const (
-	timerCall   timerKind = iota // deadline of a call; id is the Call.ID
-	timerRetry                   // route a waiting call again; id is the Call.ID
-	timerHeld                    // deadline of an activation's queued messages; id is the activation's
-	timerParked                  // earliest deadline of the parked messages; id is unused
-	timerRelay                   // deadline of a forwarded message; id is the relay's op
-	timerAct                     // resend an activation's operation; id is the operation number
-	timerDue                     // time in the DuePage of an activation; id is the activation's
-	timerLinger                  // batch.lingersUntil; id is the activation's
-	timerIdle                    // idle timeout of an activation; id is the activation's
+	timerCall    timerKind = iota // deadline of a call; id is the Call.ID
+	timerRetry                    // route a waiting call again; id is the Call.ID
+	timerMailbox                  // deadline of an activation's queued messages; id is the activation's
+	timerParked                   // earliest deadline of the parked messages; id is unused
+	timerRelay                    // deadline of a forwarded message; id is the relay's op
+	timerResend                   // resend an activation's operation; id is the operation number
+	timerDue                      // time in the DuePage of an activation; id is the activation's
+	timerLinger                   // batch.lingersUntil; id is the activation's
+	timerIdle                     // idle timeout of an activation; id is the activation's
 )
 
 // tickShift sets the resolution of the timer wheel: each of its time slots is 2^22 ns wide, about
@@ -103,7 +103,7 @@ func (c *Core) fire(t timer) {
 		if p := c.callers.calls[t.id]; p != nil && p.waiting {
 			c.router.route(p)
 		}
-	case timerHeld:
+	case timerMailbox:
 		if a := c.owner.renewed(t.id); a != nil {
 			c.owner.expireHeld(a)
 		}
@@ -111,7 +111,7 @@ func (c *Core) fire(t timer) {
 		c.parked.expire()
 	case timerRelay:
 		c.router.expireRelay(t.id)
-	case timerAct:
+	case timerResend:
 		c.owner.retryOperation(t.id)
 	case timerDue:
 		c.sweep.wakeIfDue(t.id)

@@ -10,7 +10,7 @@ import (
 // It may still have dedup pages, so that a request from before the delete does not run
 // again. It is garbage-collected once all members of the replica set hold the same tombstone and
 // no step is active. To find that out, a member sends the tombstones' stamps and promises to the
-// other replicas (Empty). If all agree (Emptied), it tells them to drop the tombstones (Purge).
+// other replicas (TombstoneCheck). If all agree, it tells them to drop the tombstones (Purge).
 //
 // A single epoch, copies.collected, replaces the promises of all collected keys and is higher than
 // each of them. Every key without a local copy is treated as having promised that epoch.
@@ -117,8 +117,8 @@ func (f *tombstoneGC) mayCollect(s *slot) bool {
 }
 
 // allReplicasUp reports whether this member is a replica of the keys at p, and all replicas are up.
-func (f *tombstoneGC) allReplicasUp(p *placed) bool {
-	return p.inBase && !slices.ContainsFunc(p.s, func(id string) bool { return !f.cluster.mayAnswer(id) })
+func (f *tombstoneGC) allReplicasUp(p *location) bool {
+	return p.inBase && !slices.ContainsFunc(p.base, func(id string) bool { return !f.cluster.mayAnswer(id) })
 }
 
 // startPoll asks the other replicas whether the given tombstones may be garbage-collected.
@@ -132,7 +132,7 @@ func (f *tombstoneGC) startPoll(due []*slot) {
 	for _, id := range sortedKeys(ask) {
 		if id != f.env.cfg.Self {
 			a.wait[id] = &request{}
-			f.cluster.send(id, &protocol.Empty{Seq: f.cluster.beginRequest(a.wait[id], id), Copies: ask[id]})
+			f.cluster.send(id, &protocol.TombstoneCheck{Seq: f.cluster.beginRequest(a.wait[id], id), Copies: ask[id]})
 		}
 	}
 	f.finishPoll() // keys with one replica need no answer
@@ -144,7 +144,7 @@ func (f *tombstoneGC) byMember(a *gcPoll, which func(*tombstone) bool) map[strin
 	out := map[string][]protocol.SentCopy{}
 	for _, x := range a.copies {
 		if which(x) {
-			for _, id := range f.cluster.placeKey(x.key.Token(), x.key).s {
+			for _, id := range f.cluster.placeKey(x.key.Token(), x.key).base {
 				out[id] = append(out[id], protocol.SentCopy{Key: x.key, Meta: x.meta})
 			}
 		}
@@ -155,8 +155,8 @@ func (f *tombstoneGC) byMember(a *gcPoll, which func(*tombstone) bool) map[strin
 // answerPoll answers another member's question whether some tombstones may be garbage-collected, by
 // listing those that must be kept. It first adopts the sender's promises where they are higher,
 // because a tombstone may be collected only when all replicas hold the same one.
-func (f *tombstoneGC) answerPoll(m *protocol.Message, b *protocol.Empty) {
-	ans := &protocol.Emptied{Seq: b.Seq}
+func (f *tombstoneGC) answerPoll(m *protocol.Message, b *protocol.TombstoneCheck) {
+	ans := &protocol.TombstoneChecked{Seq: b.Seq}
 	for _, e := range b.Copies {
 		s := f.slot(e.Key)
 		if !f.agrees(m, s, e.Meta) {
@@ -197,7 +197,7 @@ func (f *tombstoneGC) repair(s *slot, theirs protocol.Stamp, member string) {
 
 // answered records which tombstones a replica does not agree to garbage-collect yet. It adopts
 // higher promises from the answer, so that the next poll includes them.
-func (f *tombstoneGC) answered(m *protocol.Message, b *protocol.Emptied) {
+func (f *tombstoneGC) answered(m *protocol.Message, b *protocol.TombstoneChecked) {
 	a := f.poll
 	if a == nil || a.wait[m.From] == nil || !a.wait[m.From].accept(b.Seq) {
 		return

@@ -299,8 +299,8 @@ func TestReplicaAgreesToAndPurgesOnlyTheSameUnusedTombstone(t *testing.T) {
 		s := tombstoneSolo(t)
 		copies := []protocol.SentCopy{{Key: s.key, Meta: s.meta()}}
 		c.prepare(s)
-		s.hearAt(c.version, "b", &protocol.Empty{Copies: copies})
-		agrees := len(last[*protocol.Emptied](s).Kept) == 0
+		s.hearAt(c.version, "b", &protocol.TombstoneCheck{Copies: copies})
+		agrees := len(last[*protocol.TombstoneChecked](s).Kept) == 0
 		s.hearAt(c.version, "b", &protocol.Purge{Copies: copies})
 		if isEmpty := s.count() == 0; agrees != c.wantAgrees || isEmpty != c.wantEmpty {
 			t.Errorf("%s: got agreement %t, and no copy after a Purge %t; want %t and %t",
@@ -310,9 +310,9 @@ func TestReplicaAgreesToAndPurgesOnlyTheSameUnusedTombstone(t *testing.T) {
 }
 
 // awaitPoll returns the next poll about tombstones, or nil if there is none for a long time.
-func (s *solo) awaitPoll() *protocol.Empty {
+func (s *solo) awaitPoll() *protocol.TombstoneCheck {
 	for end := s.scene.now.Add(3 * purgeAfter); s.scene.now < end; s.pass(20 * ms) {
-		if polls := take[*protocol.Empty](s); len(polls) > 0 {
+		if polls := take[*protocol.TombstoneCheck](s); len(polls) > 0 {
 			return polls[0]
 		}
 	}
@@ -346,19 +346,21 @@ func TestPollPurgesOnlyIfAllAgreeAndNothingHasChanged(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name        string
-		change      func(s *solo, answerOfC *protocol.Emptied)
+		change      func(s *solo, answerOfC *protocol.TombstoneChecked)
 		wantPurge   bool
 		wantPromise uint64 // afterwards; 0: there is no copy
 	}{
-		{"agrees", func(*solo, *protocol.Emptied) {}, true, 0},
-		{"agrees slowly", func(s *solo, _ *protocol.Emptied) { s.pass(stallTimeout / 2) }, true, 0},
-		{"keeps another key", func(_ *solo, b *protocol.Emptied) { b.Kept = keep(protocol.Key{}, metaOfB(5, 2)) }, true, 0},
-		{"has a higher promise", func(s *solo, b *protocol.Emptied) { b.Kept = keep(s.key, metaOfB(9, 2)) }, false, 9},
-		{"answers an earlier poll", func(_ *solo, b *protocol.Emptied) { b.Seq-- }, false, 5},
-		{"agrees after a new version", func(s *solo, _ *protocol.Emptied) { s.skipVersion() }, false, 5},
-		{"agrees after a call", func(s *solo, _ *protocol.Emptied) { s.useWithoutWrite() }, false, 5},
-		{"agrees after a promise", func(s *solo, _ *protocol.Emptied) { s.copies.promise(s.copies.slot(s.key), epochOfB(9)) }, false, 9},
-		{"has a lower promise after a Purge", func(s *solo, b *protocol.Emptied) {
+		{"agrees", func(*solo, *protocol.TombstoneChecked) {}, true, 0},
+		{"agrees slowly", func(s *solo, _ *protocol.TombstoneChecked) { s.pass(stallTimeout / 2) }, true, 0},
+		{"keeps another key", func(_ *solo, b *protocol.TombstoneChecked) { b.Kept = keep(protocol.Key{}, metaOfB(5, 2)) }, true, 0},
+		{"has a higher promise", func(s *solo, b *protocol.TombstoneChecked) { b.Kept = keep(s.key, metaOfB(9, 2)) }, false, 9},
+		{"answers an earlier poll", func(_ *solo, b *protocol.TombstoneChecked) { b.Seq-- }, false, 5},
+		{"agrees after a new version", func(s *solo, _ *protocol.TombstoneChecked) { s.skipVersion() }, false, 5},
+		{"agrees after a call", func(s *solo, _ *protocol.TombstoneChecked) { s.useWithoutWrite() }, false, 5},
+		{"agrees after a promise", func(s *solo, _ *protocol.TombstoneChecked) {
+			s.copies.promise(s.copies.slot(s.key), epochOfB(9))
+		}, false, 9},
+		{"has a lower promise after a Purge", func(s *solo, b *protocol.TombstoneChecked) {
 			s.collect()
 			b.Kept = keep(s.key, protocol.CopyMeta{Promised: epochOfB(1)})
 		}, false, 0},
@@ -366,8 +368,8 @@ func TestPollPurgesOnlyIfAllAgreeAndNothingHasChanged(t *testing.T) {
 		s := tombstoneSolo(t)
 		s.awaitPoll()
 		wait := s.tombstoneGC.poll.wait
-		answer := &protocol.Emptied{Seq: wait["c"].seq}
-		s.hear("b", &protocol.Emptied{Seq: wait["b"].seq})
+		answer := &protocol.TombstoneChecked{Seq: wait["c"].seq}
+		s.hear("b", &protocol.TombstoneChecked{Seq: wait["b"].seq})
 		c.change(s, answer)
 		s.hear("c", answer)
 		s.hear("c", answer)

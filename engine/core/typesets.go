@@ -89,7 +89,7 @@ func (p *placement) canRun(m protocol.MemberInfo, typ string, set []string) bool
 // typePlace is the key for caching owners that depend on the actor type (cluster.known). It
 // identifies the keys of one type, either in one token range or pinned to one member.
 type typePlace struct {
-	arc    *placed
+	arc    *location
 	typ    string
 	member string
 }
@@ -97,14 +97,14 @@ type typePlace struct {
 // placeForType returns p with an owner that can run the given type, if only some members can. For
 // other types it returns p unchanged. Any member may hold copies. The result is cached, so that
 // the keys of a token range share it.
-func (c *cluster) placeForType(p *placed, typ string) *placed {
+func (c *cluster) placeForType(p *location, typ string) *location {
 	if _, partly := c.placement.partialTypes[typ]; !partly {
 		return p
 	}
 	if q := c.known[typePlace{arc: p, typ: typ}]; q != nil {
 		return q
 	}
-	q := new(placed)
+	q := new(location)
 	*q = *p
 	q.owner, _ = c.ownerBy(&c.links, p, typ)
 	c.known[typePlace{arc: p, typ: typ}] = q
@@ -113,13 +113,13 @@ func (c *cluster) placeForType(p *placed, typ string) *placed {
 
 // missingTypeReason returns the error text for a key that has no owner because none of its live
 // replicas can run its type. It returns "" if that is not the cause.
-func (c *cluster) missingTypeReason(k protocol.Key, p *placed) string {
+func (c *cluster) missingTypeReason(k protocol.Key, p *location) string {
 	if len(p.up) == 0 || len(c.placement.partialTypes[k.Type]) == 0 {
 		return ""
 	}
 	var others []string
 	for _, m := range c.placement.Members {
-		if c.placement.canRun(m, k.Type, p.s) {
+		if c.placement.canRun(m, k.Type, p.base) {
 			others = append(others, m.ID)
 		}
 	}
@@ -129,16 +129,16 @@ func (c *cluster) missingTypeReason(k protocol.Key, p *placed) string {
 }
 
 // noOwnerReason returns an error text that explains why a key has no owner.
-func (c *cluster) noOwnerReason(k protocol.Key, p *placed) string {
+func (c *cluster) noOwnerReason(k protocol.Key, p *location) string {
 	if len(c.placement.Base) == 0 {
 		return "the cluster has not formed yet, so no member holds keys; to see what it waits for, run: cluster status"
 	}
-	if c.placement.pinned(k.Type) && len(p.s) == 0 {
+	if c.placement.pinned(k.Type) && len(p.base) == 0 {
 		return fmt.Sprintf("%s is pinned to %q, which is not a member on the ring; a key of this type is written key@member",
 			k, protocol.PinnedTo(k))
 	}
 	if why := c.missingTypeReason(k, p); why != "" {
 		return why
 	}
-	return fmt.Sprintf("no member of %v is up and complete: %s%s", p.s, c.placement.where(), c.remedy(p.s))
+	return fmt.Sprintf("no member of %v is up and complete: %s%s", p.base, c.placement.where(), c.remedy(p.base))
 }

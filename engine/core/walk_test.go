@@ -56,8 +56,8 @@ func TestRangeWalkVisitsEachCopyOnce(t *testing.T) {
 	for _, budget := range []int{1, 7, 100, 10_000} {
 		var got []protocol.Key
 		w := rangeWalk{to: lastToken, budget: budget,
-			selects: func(p *placed) bool { return p.inBase },
-			visit:   func(e *protocol.Entry, _ *placed) bool { got = append(got, e.Key); return len(got)%5 != 0 },
+			selects: func(p *location) bool { return p.inBase },
+			visit:   func(e *protocol.Entry, _ *location) bool { got = append(got, e.Key); return len(got)%5 != 0 },
 		}
 		c.storage().reads = 0
 		for done := false; !done; {
@@ -91,10 +91,10 @@ func TestArcsAreCached(t *testing.T) {
 			}
 			for i, tok := range tokens {
 				w := 1 + i/100%3
-				p := c.cluster.placeToken(tok, width{w, w})
-				if !slices.Equal(p.s, c.cluster.placement.base.Replicas(tok, w)) ||
-					!slices.Equal(p.coming, c.cluster.placement.next.Replicas(tok, w)) {
-					t.Fatalf("%d virtual nodes, rings %v: token %x is placed at %v, then at %v", vnodes, rings, tok, p.s, p.coming)
+				p := c.cluster.placeToken(tok, replicaCounts{w, w})
+				if !slices.Equal(p.base, c.cluster.placement.base.Replicas(tok, w)) ||
+					!slices.Equal(p.next, c.cluster.placement.next.Replicas(tok, w)) {
+					t.Fatalf("%d virtual nodes, rings %v: token %x is placed at %v, then at %v", vnodes, rings, tok, p.base, p.next)
 				}
 			}
 		}

@@ -61,7 +61,7 @@ func TestProbeDoesNotWaitForLearnerToFill(t *testing.T) {
 	} {
 		s := newSolo(t, "a")
 		s.adopt(s.next(protocol.Switch, "abc", c.next))
-		s.key = s.keyWhere(func(p *placed) bool { return p.owner == "a" })
+		s.key = s.keyWhere(func(p *location) bool { return p.owner == "a" })
 		s.env.cfg.Types = map[string]protocol.TypeConfig{s.key.Type: {Queries: []string{"get"}}}
 		s.receiver.finishSession(&s.receiver.step)
 		s.startRead(metaOfB(5, 1))
@@ -208,7 +208,7 @@ func TestWriterIsAskedUntilItHasHandedOver(t *testing.T) {
 		s.confirm(protocol.CodeOK, "bc")
 		s.step(last[*protocol.Execute](s).Outcome())
 		c.change(s)
-		s.key = s.keyWhere(func(p *placed) bool { return p.owner == "a" })
+		s.key = s.keyWhere(func(p *location) bool { return p.owner == "a" })
 		s.env.cfg.Types = map[string]protocol.TypeConfig{s.key.Type: {Queries: []string{"get"}}}
 		s.startRead(writtenBy("d", 1, 1))
 		if got := recipients[*protocol.Probe](s); got != c.want {

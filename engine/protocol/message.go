@@ -47,8 +47,8 @@ const (
 	KindRelease
 	KindReleased
 	KindPurge
-	KindEmpty
-	KindEmptied
+	KindTombstoneCheck
+	KindTombstoneChecked
 	KindCompare
 	KindCompared
 	KindProbe
@@ -341,17 +341,17 @@ type Released struct {
 	Key Key
 }
 
-// Empty is the first phase of tombstone garbage collection. It asks the other members of a replica
+// TombstoneCheck is the first phase of tombstone garbage collection. It asks the other members of a replica
 // set whether they hold the same tombstones and have no activation of those keys. It is sent only
 // while no change is in progress.
-type Empty struct {
+type TombstoneCheck struct {
 	Seq    uint64
 	Copies []SentCopy // without pages
 }
 
-// Emptied is a replica's answer to the question whether some tombstones may be garbage-collected
-// (Empty). Kept lists those that may not be yet, each with the replica's own promise and stamp.
-type Emptied struct {
+// TombstoneChecked is a replica's answer to the question whether some tombstones may be garbage-collected
+// (TombstoneCheck). Kept lists those that may not be yet, with the replica's own promise and stamp.
+type TombstoneChecked struct {
 	Seq  uint64
 	Kept []SentCopy // without pages
 }
@@ -360,35 +360,35 @@ type Emptied struct {
 // confirmed that they hold the same ones.
 type Purge struct{ Copies []SentCopy }
 
-func (*Ask) Kind() Kind          { return KindAsk }
-func (*Answer) Kind() Kind       { return KindAnswer }
-func (*Prepare) Kind() Kind      { return KindPrepare }
-func (*Promise) Kind() Kind      { return KindPromise }
-func (*Accept) Kind() Kind       { return KindAccept }
-func (*Accepted) Kind() Kind     { return KindAccepted }
-func (*Cancel) Kind() Kind       { return KindCancel }
-func (*Probe) Kind() Kind        { return KindProbe }
-func (*Confirm) Kind() Kind      { return KindConfirm }
-func (*Confirmed) Kind() Kind    { return KindConfirmed }
-func (*CopyRanges) Kind() Kind   { return KindCopyRanges }
-func (*RangesCopied) Kind() Kind { return KindRangesCopied }
-func (*DiffRanges) Kind() Kind   { return KindDiffRanges }
-func (*RangesDiffed) Kind() Kind { return KindRangesDiffed }
-func (*PullKey) Kind() Kind      { return KindPullKey }
-func (*KeyPulled) Kind() Kind    { return KindKeyPulled }
-func (*LossCheck) Kind() Kind    { return KindLossCheck }
-func (*LossChecked) Kind() Kind  { return KindLossChecked }
-func (*Fetch) Kind() Kind        { return KindFetch }
-func (*Fetched) Kind() Kind      { return KindFetched }
-func (*Compare) Kind() Kind      { return KindCompare }
-func (*Compared) Kind() Kind     { return KindCompared }
-func (*Offer) Kind() Kind        { return KindOffer }
-func (*Offered) Kind() Kind      { return KindOffered }
-func (*Release) Kind() Kind      { return KindRelease }
-func (*Released) Kind() Kind     { return KindReleased }
-func (*Purge) Kind() Kind        { return KindPurge }
-func (*Empty) Kind() Kind        { return KindEmpty }
-func (*Emptied) Kind() Kind      { return KindEmptied }
+func (*Ask) Kind() Kind              { return KindAsk }
+func (*Answer) Kind() Kind           { return KindAnswer }
+func (*Prepare) Kind() Kind          { return KindPrepare }
+func (*Promise) Kind() Kind          { return KindPromise }
+func (*Accept) Kind() Kind           { return KindAccept }
+func (*Accepted) Kind() Kind         { return KindAccepted }
+func (*Cancel) Kind() Kind           { return KindCancel }
+func (*Probe) Kind() Kind            { return KindProbe }
+func (*Confirm) Kind() Kind          { return KindConfirm }
+func (*Confirmed) Kind() Kind        { return KindConfirmed }
+func (*CopyRanges) Kind() Kind       { return KindCopyRanges }
+func (*RangesCopied) Kind() Kind     { return KindRangesCopied }
+func (*DiffRanges) Kind() Kind       { return KindDiffRanges }
+func (*RangesDiffed) Kind() Kind     { return KindRangesDiffed }
+func (*PullKey) Kind() Kind          { return KindPullKey }
+func (*KeyPulled) Kind() Kind        { return KindKeyPulled }
+func (*LossCheck) Kind() Kind        { return KindLossCheck }
+func (*LossChecked) Kind() Kind      { return KindLossChecked }
+func (*Fetch) Kind() Kind            { return KindFetch }
+func (*Fetched) Kind() Kind          { return KindFetched }
+func (*Compare) Kind() Kind          { return KindCompare }
+func (*Compared) Kind() Kind         { return KindCompared }
+func (*Offer) Kind() Kind            { return KindOffer }
+func (*Offered) Kind() Kind          { return KindOffered }
+func (*Release) Kind() Kind          { return KindRelease }
+func (*Released) Kind() Kind         { return KindReleased }
+func (*Purge) Kind() Kind            { return KindPurge }
+func (*TombstoneCheck) Kind() Kind   { return KindTombstoneCheck }
+func (*TombstoneChecked) Kind() Kind { return KindTombstoneChecked }
 
 // TokenRange is the tokens from First to Last, inclusive. It never wraps around.
 type TokenRange struct{ First, Last ring.Token }

@@ -70,11 +70,11 @@ func (m *Message) IsInShard() bool {
 		hasForeign = slices.ContainsFunc(b.Entries, isForeignCopy) || slices.ContainsFunc(b.Rest, isForeign)
 	case *Offered:
 		hasForeign = slices.ContainsFunc(b.Answers, func(a OfferAnswer) bool { return isForeign(a.Key) })
-	case *Emptied:
+	case *TombstoneChecked:
 		hasForeign = slices.ContainsFunc(b.Kept, isForeignCopy)
 	case *Offer:
 		hasForeign = slices.ContainsFunc(b.Entries, isForeignCopy)
-	case *Empty:
+	case *TombstoneCheck:
 		hasForeign = slices.ContainsFunc(b.Copies, isForeignCopy)
 	case *Purge:
 		hasForeign = slices.ContainsFunc(b.Copies, isForeignCopy)

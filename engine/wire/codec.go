@@ -26,7 +26,7 @@ func LaneOf(k protocol.Kind) Lane {
 	case protocol.KindCopyRanges, protocol.KindRangesCopied, protocol.KindDiffRanges, protocol.KindRangesDiffed,
 		protocol.KindPullKey, protocol.KindKeyPulled, protocol.KindFetch, protocol.KindFetched,
 		protocol.KindOffer, protocol.KindOffered, protocol.KindCompare, protocol.KindCompared,
-		protocol.KindPurge, protocol.KindEmpty, protocol.KindEmptied, protocol.KindLossCheck, protocol.KindLossChecked:
+		protocol.KindPurge, protocol.KindTombstoneCheck, protocol.KindTombstoneChecked, protocol.KindLossCheck, protocol.KindLossChecked:
 		return Bulk
 	}
 	return Replication
@@ -153,35 +153,35 @@ func (c *coder) head(m *protocol.Message) {
 
 // bodies maps each kind of message to a function that allocates an empty body to decode into.
 var bodies = [...]func() protocol.Body{
-	protocol.KindAsk:          func() protocol.Body { return new(protocol.Ask) },
-	protocol.KindAnswer:       func() protocol.Body { return new(protocol.Answer) },
-	protocol.KindPrepare:      func() protocol.Body { return new(protocol.Prepare) },
-	protocol.KindPromise:      func() protocol.Body { return new(protocol.Promise) },
-	protocol.KindAccept:       func() protocol.Body { return new(protocol.Accept) },
-	protocol.KindAccepted:     func() protocol.Body { return new(protocol.Accepted) },
-	protocol.KindConfirm:      func() protocol.Body { return new(protocol.Confirm) },
-	protocol.KindProbe:        func() protocol.Body { return new(protocol.Probe) },
-	protocol.KindCancel:       func() protocol.Body { return new(protocol.Cancel) },
-	protocol.KindConfirmed:    func() protocol.Body { return new(protocol.Confirmed) },
-	protocol.KindCopyRanges:   func() protocol.Body { return new(protocol.CopyRanges) },
-	protocol.KindRangesCopied: func() protocol.Body { return new(protocol.RangesCopied) },
-	protocol.KindDiffRanges:   func() protocol.Body { return new(protocol.DiffRanges) },
-	protocol.KindRangesDiffed: func() protocol.Body { return new(protocol.RangesDiffed) },
-	protocol.KindPullKey:      func() protocol.Body { return new(protocol.PullKey) },
-	protocol.KindKeyPulled:    func() protocol.Body { return new(protocol.KeyPulled) },
-	protocol.KindLossCheck:    func() protocol.Body { return new(protocol.LossCheck) },
-	protocol.KindLossChecked:  func() protocol.Body { return new(protocol.LossChecked) },
-	protocol.KindFetch:        func() protocol.Body { return new(protocol.Fetch) },
-	protocol.KindFetched:      func() protocol.Body { return new(protocol.Fetched) },
-	protocol.KindCompare:      func() protocol.Body { return new(protocol.Compare) },
-	protocol.KindCompared:     func() protocol.Body { return new(protocol.Compared) },
-	protocol.KindOffer:        func() protocol.Body { return new(protocol.Offer) },
-	protocol.KindOffered:      func() protocol.Body { return new(protocol.Offered) },
-	protocol.KindRelease:      func() protocol.Body { return new(protocol.Release) },
-	protocol.KindReleased:     func() protocol.Body { return new(protocol.Released) },
-	protocol.KindPurge:        func() protocol.Body { return new(protocol.Purge) },
-	protocol.KindEmpty:        func() protocol.Body { return new(protocol.Empty) },
-	protocol.KindEmptied:      func() protocol.Body { return new(protocol.Emptied) },
+	protocol.KindAsk:              func() protocol.Body { return new(protocol.Ask) },
+	protocol.KindAnswer:           func() protocol.Body { return new(protocol.Answer) },
+	protocol.KindPrepare:          func() protocol.Body { return new(protocol.Prepare) },
+	protocol.KindPromise:          func() protocol.Body { return new(protocol.Promise) },
+	protocol.KindAccept:           func() protocol.Body { return new(protocol.Accept) },
+	protocol.KindAccepted:         func() protocol.Body { return new(protocol.Accepted) },
+	protocol.KindConfirm:          func() protocol.Body { return new(protocol.Confirm) },
+	protocol.KindProbe:            func() protocol.Body { return new(protocol.Probe) },
+	protocol.KindCancel:           func() protocol.Body { return new(protocol.Cancel) },
+	protocol.KindConfirmed:        func() protocol.Body { return new(protocol.Confirmed) },
+	protocol.KindCopyRanges:       func() protocol.Body { return new(protocol.CopyRanges) },
+	protocol.KindRangesCopied:     func() protocol.Body { return new(protocol.RangesCopied) },
+	protocol.KindDiffRanges:       func() protocol.Body { return new(protocol.DiffRanges) },
+	protocol.KindRangesDiffed:     func() protocol.Body { return new(protocol.RangesDiffed) },
+	protocol.KindPullKey:          func() protocol.Body { return new(protocol.PullKey) },
+	protocol.KindKeyPulled:        func() protocol.Body { return new(protocol.KeyPulled) },
+	protocol.KindLossCheck:        func() protocol.Body { return new(protocol.LossCheck) },
+	protocol.KindLossChecked:      func() protocol.Body { return new(protocol.LossChecked) },
+	protocol.KindFetch:            func() protocol.Body { return new(protocol.Fetch) },
+	protocol.KindFetched:          func() protocol.Body { return new(protocol.Fetched) },
+	protocol.KindCompare:          func() protocol.Body { return new(protocol.Compare) },
+	protocol.KindCompared:         func() protocol.Body { return new(protocol.Compared) },
+	protocol.KindOffer:            func() protocol.Body { return new(protocol.Offer) },
+	protocol.KindOffered:          func() protocol.Body { return new(protocol.Offered) },
+	protocol.KindRelease:          func() protocol.Body { return new(protocol.Release) },
+	protocol.KindReleased:         func() protocol.Body { return new(protocol.Released) },
+	protocol.KindPurge:            func() protocol.Body { return new(protocol.Purge) },
+	protocol.KindTombstoneCheck:   func() protocol.Body { return new(protocol.TombstoneCheck) },
+	protocol.KindTombstoneChecked: func() protocol.Body { return new(protocol.TombstoneChecked) },
 }
 
 func (c *coder) body(b protocol.Body) {
@@ -238,10 +238,10 @@ func (c *coder) body(b protocol.Body) {
 		c.key(&b.Key)
 	case *protocol.Purge:
 		c.entries(&b.Copies)
-	case *protocol.Empty:
+	case *protocol.TombstoneCheck:
 		c.u64(&b.Seq)
 		c.entries(&b.Copies)
-	case *protocol.Emptied:
+	case *protocol.TombstoneChecked:
 		c.u64(&b.Seq)
 		c.entries(&b.Kept)
 	default:

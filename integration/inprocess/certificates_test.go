@@ -271,8 +271,8 @@ func TestRevoke(t *testing.T) {
 	for _, line := range []string{"member m3", "serial " + cert.SerialNumber.Text(16)} {
 		write(line)
 		until(t, line+": it is lost to the others", func() bool {
-			_, one := member.Of(nodes[0]).Gone("m3")
-			_, two := member.Of(nodes[1]).Gone("m3")
+			_, one := member.Of(nodes[0]).UnreachableByAll("m3")
+			_, two := member.Of(nodes[1]).UnreachableByAll("m3")
 			return one && two
 		})
 		_, _, err := member.Of(nodes[2]).Transport.Request(waitContext(t), nodes[0].Addr(), 0xff, nil)
@@ -284,7 +284,7 @@ func TestRevoke(t *testing.T) {
 		}
 		write("")
 		until(t, "it is a member again", func() bool {
-			_, gone := member.Of(nodes[0]).Gone("m3")
+			_, gone := member.Of(nodes[0]).UnreachableByAll("m3")
 			m, _ := coordinator.Of(nodes[0]).Placement().Member("m3")
 			return !gone && !m.Down
 		})

@@ -94,7 +94,7 @@ func TestForgedPlacement(t *testing.T) {
 	for i, n := range nodes {
 		who, p := nodes[(i+1)%len(nodes)].ID(), coordinator.Of(n).Placement()
 		forged, _ := p.Member(who)
-		member.Of(n).Told(who, detector.Report{Start: forged.Start, Revision: p.Revision + 1000}.Append(nil))
+		member.Of(n).OnHeartbeat(who, detector.Report{Start: forged.Start, Revision: p.Revision + 1000}.Append(nil))
 		key := protocol.Key{Type: "kv", Name: "k"}
 		m := protocol.Message{From: who, FromInc: forged.Incarnation, To: n.ID(), Version: p.Version + 1000,
 			Shard: uint8(protocol.ShardOf(key, protocol.Shards)), Body: &protocol.Release{Op: 1, Key: key, Revision: p.Revision + 1000}}

@@ -21,9 +21,9 @@ const (
 //
 //	revision (8)
 //	flags (1): 1 Hangs, 2 Full
-//	Apart: number of members (2), then the length (1) and the id of each
+//	Unreachable: number of members (2), then the length (1) and the id of each
 //	Yielding: the same
-//	Unsure: the same
+//	Unknown: the same
 //	Degraded: the same
 //	Start (8), Seq (8)
 func (r Report) Append(dst []byte) []byte {
@@ -36,7 +36,7 @@ func (r Report) Append(dst []byte) []byte {
 		flags |= flagFull
 	}
 	dst = append(dst, flags)
-	for _, ids := range [][]string{r.Apart, r.Yielding, r.Unsure, r.Degraded} {
+	for _, ids := range [][]string{r.Unreachable, r.Yielding, r.Unknown, r.Degraded} {
 		dst = appendList(dst, ids)
 	}
 	dst = binary.BigEndian.AppendUint64(dst, r.Start)
@@ -62,7 +62,7 @@ func Parse(b []byte) (r Report, err error) {
 	r.Hangs = b[8]&flagHangs != 0
 	r.Full = b[8]&flagFull != 0
 	b = b[9:]
-	for _, ids := range []*[]string{&r.Apart, &r.Yielding, &r.Unsure, &r.Degraded} {
+	for _, ids := range []*[]string{&r.Unreachable, &r.Yielding, &r.Unknown, &r.Degraded} {
 		*ids, b, err = parseList(b)
 		if err != nil {
 			return Report{}, err

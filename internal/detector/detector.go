@@ -26,12 +26,12 @@ const (
 
 // Report is the payload of a heartbeat: the sender's own state and its view of the other members.
 type Report struct {
-	Revision uint64   // revision of the newest placement that the sender knows
-	Hangs    bool     // the sender answers heartbeats, but is stalled and cannot serve
-	Full     bool     // the sender is low on disk space
-	Apart    []string // members that the sender cannot reach
-	Yielding []string // members that should own keys only if no other member can
-	Unsure   []string // members that have neither answered nor timed out yet
+	Revision    uint64   // revision of the newest placement that the sender knows
+	Hangs       bool     // the sender answers heartbeats, but is stalled and cannot serve
+	Full        bool     // the sender is low on disk space
+	Unreachable []string // members that the sender cannot reach
+	Yielding    []string // members that should own keys only if no other member can
+	Unknown     []string // members that have neither answered nor timed out yet
 
 	// Start identifies the sender's process, and Seq orders that process's reports. Reports travel
 	// on two connections, so they can be reordered. Applying a stale one would briefly move keys
@@ -46,25 +46,25 @@ type Report struct {
 // sameView reports whether two heartbeat reports say the same about the health and reachability of
 // members. It ignores their placement revisions, process IDs and sequence numbers.
 func (r *Report) sameView(o *Report) bool {
-	return r.sameRouting(o) && slices.Equal(r.Unsure, o.Unsure) && slices.Equal(r.Degraded, o.Degraded)
+	return r.sameRouting(o) && slices.Equal(r.Unknown, o.Unknown) && slices.Equal(r.Degraded, o.Degraded)
 }
 
 // sameRouting reports whether two reports agree in the fields that affect a receiver's Links. The
 // Links decide which member owns a key.
 func (r *Report) sameRouting(o *Report) bool {
-	return r.Hangs == o.Hangs && r.Full == o.Full && slices.Equal(r.Apart, o.Apart) && slices.Equal(r.Yielding, o.Yielding)
+	return r.Hangs == o.Hangs && r.Full == o.Full && slices.Equal(r.Unreachable, o.Unreachable) && slices.Equal(r.Yielding, o.Yielding)
 }
 
 // Links is a member's view of the connectivity of the whole cluster.
 type Links struct {
-	Apart    [][2]string // pairs of members that cannot reach each other
-	Yielding []string    // see Report.Yielding
-	Full     []string    // members that are low on disk space
+	Unreachable [][2]string // pairs of members that cannot reach each other
+	Yielding    []string    // see Report.Yielding
+	Full        []string    // members that are low on disk space
 }
 
 // Equal reports whether l and o are the same.
 func (l Links) Equal(o Links) bool {
-	return slices.Equal(l.Apart, o.Apart) && slices.Equal(l.Yielding, o.Yielding) && slices.Equal(l.Full, o.Full)
+	return slices.Equal(l.Unreachable, o.Unreachable) && slices.Equal(l.Yielding, o.Yielding) && slices.Equal(l.Full, o.Full)
 }
 
 // Detector is the failure detector of one member. It is not safe for concurrent use.
@@ -81,9 +81,9 @@ type Detector struct {
 	pauseEnded time.Time // when this member's last long pause ended
 	firstHeard time.Time // when the first report of another member arrived; see awaitsDials
 
-	revision uint64 // placement revision passed to the last call of Watch
-	seq      uint64 // sequence number of the last report
-	claim    claim
+	revision  uint64 // placement revision passed to the last call of Watch
+	seq       uint64 // sequence number of the last report
+	readiness readiness
 
 	gen       uint64 // see Generation
 	hasUpdate bool   // see TakeUpdate
@@ -91,17 +91,17 @@ type Detector struct {
 }
 
 type peer struct {
-	id     string
-	listed uint64    // revision at which this member began to watch it
-	due    time.Time // when the oldest unanswered heartbeat was sent; zero: all are answered
-	lost   bool      // it is unreachable from this member
-	since  time.Time // when lost changed last
-	back   time.Time // when it came back after being gone; reset to zero after recoveryDelay
-	told   Report
-	heard  bool // it has sent a report
-	sure   bool // it has answered a heartbeat
-	trips  Worst
-	late   bool // its last answer arrived after it was marked lost
+	id          string
+	listed      uint64    // revision at which this member began to watch it
+	due         time.Time // when the oldest unanswered heartbeat was sent; zero: all are answered
+	lost        bool      // it is unreachable from this member
+	since       time.Time // when lost changed last
+	back        time.Time // when it came back after being gone; reset to zero after recoveryDelay
+	report      Report
+	heard       bool // it has sent a report
+	hasAnswered bool // it has answered a heartbeat
+	trips       Worst
+	late        bool // its last answer arrived after it was marked lost
 
 	isStalled bool // see SetLinkStalled
 }
@@ -165,25 +165,25 @@ func (d *Detector) SetLinkStalled(id string, isStalled bool) {
 	}
 }
 
-// Asked records that a heartbeat was sent to a member. That starts the timeout for its answer,
+// OnSend records that a heartbeat was sent to a member. That starts the timeout for its answer,
 // unless one is running already.
-func (d *Detector) Asked(now time.Time, id string) {
+func (d *Detector) OnSend(now time.Time, id string) {
 	d.discountPause(now)
 	if p := d.byID[id]; p != nil && p.due.IsZero() {
 		p.due = now
 	}
 }
 
-// Answered records a member's answer to a heartbeat. The member then counts as reachable, unless
+// OnAnswer records a member's answer to a heartbeat. The member then counts as reachable, unless
 // it reports that it is stalled.
-func (d *Detector) Answered(now time.Time, id string, r Report) {
+func (d *Detector) OnAnswer(now time.Time, id string, r Report) {
 	d.discountPause(now)
 	p := d.byID[id]
 	if p == nil {
 		return
 	}
 	d.record(p, r)
-	d.set(&p.sure, true)
+	d.set(&p.hasAnswered, true)
 	switch trip := now.Sub(p.due); {
 	case p.due.IsZero():
 	case !p.lost || p.late: // ignore a single late answer (a pause); two in a row mean that the peer is slow
@@ -191,7 +191,7 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 	}
 	p.late = p.lost
 	p.due = time.Time{}
-	if p.told.Hangs {
+	if p.report.Hangs {
 		d.markLost(now, p)
 		return
 	}
@@ -204,13 +204,13 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 	}
 }
 
-// Told records an unsolicited report, such as the one in the peer's own heartbeat. Unlike an
+// OnHeartbeat records an unsolicited report, such as the one in the peer's own heartbeat. Unlike an
 // answer, it does not prove that the peer receives this member's messages.
-func (d *Detector) Told(now time.Time, id string, r Report) {
+func (d *Detector) OnHeartbeat(now time.Time, id string, r Report) {
 	d.discountPause(now)
 	if p := d.byID[id]; p != nil {
 		d.record(p, r)
-		if p.told.Hangs {
+		if p.report.Hangs {
 			d.markLost(now, p)
 		}
 	}
@@ -218,13 +218,13 @@ func (d *Detector) Told(now time.Time, id string, r Report) {
 
 // record stores a heartbeat report from peer p, unless a newer one has arrived already.
 func (d *Detector) record(p *peer, r Report) {
-	if r.Start == p.told.Start && r.Seq < p.told.Seq {
+	if r.Start == p.report.Start && r.Seq < p.report.Seq {
 		return
 	}
-	if !p.heard || !r.sameView(&p.told) || r.Revision != p.told.Revision && d.awaitsRevisions() {
+	if !p.heard || !r.sameView(&p.report) || r.Revision != p.report.Revision && d.awaitsRevisions() {
 		d.gen++
 	}
-	p.told = r
+	p.report = r
 	p.heard = true
 	if d.firstHeard.IsZero() {
 		d.firstHeard = d.ran
@@ -235,12 +235,12 @@ func (d *Detector) record(p *peer, r Report) {
 // new placement revision. That is so only while a peer is unreachable, or until the peers route
 // this member's keys to it. Otherwise each placement would cost one recomputation per peer.
 func (d *Detector) awaitsRevisions() bool {
-	return !d.claim.confirmed || len(d.current().own.Apart) > 0
+	return !d.readiness.confirmed || len(d.current().own.Unreachable) > 0
 }
 
-// Ended records that the connection to a member has ended or could not be made. dead means that no
+// OnDisconnect records that the connection to a member has ended or could not be made. dead means that no
 // process listens at its address.
-func (d *Detector) Ended(now time.Time, id string, dead bool) {
+func (d *Detector) OnDisconnect(now time.Time, id string, dead bool) {
 	d.discountPause(now)
 	p := d.byID[id]
 	if p == nil {
@@ -258,7 +258,7 @@ func (d *Detector) Ended(now time.Time, id string, dead bool) {
 // Config.Every.
 func (d *Detector) Tick(now time.Time) {
 	d.discountPause(now)
-	d.gen++ // a claim expires with time
+	d.gen++ // readiness changes with time
 	for _, p := range d.peers {
 		if !p.due.IsZero() && now.Sub(p.due) >= d.answerTimeout(p) {
 			d.markLost(now, p)
@@ -297,7 +297,7 @@ func (d *Detector) discountPause(now time.Time) {
 	if long {
 		d.pauseEnded = now
 	}
-	d.claim.since = d.claim.since.Add(late)
+	d.readiness.since = d.readiness.since.Add(late)
 	for _, p := range d.peers {
 		if !p.due.IsZero() {
 			p.due = p.due.Add(late)
@@ -317,8 +317,8 @@ func (d *Detector) answerTimeout(p *peer) time.Duration {
 // may not have heard from p yet, or may have an old placement that does not list p.
 func (d *Detector) isLostByAll(p *peer) bool {
 	return !slices.ContainsFunc(d.peers, func(q *peer) bool {
-		covers := q.heard && q.told.Revision >= p.listed && !slices.Contains(q.told.Unsure, p.id)
-		return !q.lost && covers && !slices.Contains(q.told.Apart, p.id)
+		covers := q.heard && q.report.Revision >= p.listed && !slices.Contains(q.report.Unknown, p.id)
+		return !q.lost && covers && !slices.Contains(q.report.Unreachable, p.id)
 	})
 }
 
@@ -334,11 +334,11 @@ func (d *Detector) reachesMajority() bool {
 	return 2*n > len(d.peers)+1
 }
 
-// Gone reports whether no member reaches the given member, as far as this one knows, and since
+// UnreachableByAll reports whether no member reaches the given member, as far as this one knows, and since
 // when.
-func (d *Detector) Gone(id string) (since time.Time, gone bool) {
+func (d *Detector) UnreachableByAll(id string) (since time.Time, gone bool) {
 	p := d.byID[id]
-	if p == nil || !d.current().gone[id] {
+	if p == nil || !d.current().unreachableByAll[id] {
 		return time.Time{}, false
 	}
 	return p.since, true
@@ -353,15 +353,15 @@ func (d *Detector) Reached(id string) (since time.Time, reached bool) {
 	return p.since, true
 }
 
-// Unsure reports whether the detector has no verdict yet on a process, given by its member ID and
+// Unknown reports whether the detector has no verdict yet on a process, given by its member ID and
 // start number. That is the case if the member is not monitored, if it has neither answered nor
 // timed out yet, or if its last report came from a different process.
-func (d *Detector) Unsure(id string, start uint64) bool {
+func (d *Detector) Unknown(id string, start uint64) bool {
 	p := d.byID[id]
-	return p == nil || p.unsure() || p.heard && p.told.Start != start
+	return p == nil || p.isUnknown() || p.heard && p.report.Start != start
 }
 
-func (p *peer) unsure() bool { return !p.lost && !p.sure }
+func (p *peer) isUnknown() bool { return !p.lost && !p.hasAnswered }
 
 // Report returns the payload for this member's next heartbeats: its own state and which members it
 // reaches. The caller must not modify its lists.

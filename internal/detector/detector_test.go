@@ -54,18 +54,18 @@ func (g *group) beat(a string) {
 			continue
 		}
 		if g.dead[b] {
-			g.of[a].Ended(g.now, b, true)
+			g.of[a].OnDisconnect(g.now, b, true)
 			continue
 		}
-		g.of[a].Asked(g.now, b)
+		g.of[a].OnSend(g.now, b)
 		if !g.open(a, b) {
 			continue
 		}
 		told := g.of[a].Report(g.knows[a])
 		g.late = append(g.late, delivery{g.now.Add(g.slow[b]), func() {
-			g.of[b].Told(g.now, a, told)
+			g.of[b].OnHeartbeat(g.now, a, told)
 			if g.open(b, a) {
-				g.of[a].Answered(g.now, b, g.of[b].Report(g.knows[b]))
+				g.of[a].OnAnswer(g.now, b, g.of[b].Report(g.knows[b]))
 			}
 		}})
 	}
@@ -96,7 +96,7 @@ func (g *group) run(d time.Duration, each func()) {
 // links returns the pairs that a member knows to be apart, and the members that it knows to be yielding.
 func (g *group) links(id string) string {
 	l := g.of[id].Links()
-	return fmt.Sprintf("{%v %v}", l.Apart, l.Yielding)
+	return fmt.Sprintf("{%v %v}", l.Unreachable, l.Yielding)
 }
 
 func (g *group) want(t *testing.T, want string, ids ...string) {
@@ -116,7 +116,7 @@ func TestDead(t *testing.T) {
 	g.dead["a"] = true
 	g.run(2*every, nil)
 	g.want(t, "{[[a b] [a c]] []}", "b", "c")
-	if _, gone := g.of["b"].Gone("a"); !gone {
+	if _, gone := g.of["b"].UnreachableByAll("a"); !gone {
 		t.Error("a is dead and not gone")
 	}
 	delete(g.dead, "a")
@@ -147,7 +147,7 @@ func TestNewcomer(t *testing.T) {
 		gone := func() {
 			t.Helper()
 			for _, id := range []string{"b", "c"} {
-				if _, gone := g.of[id].Gone("a"); !gone {
+				if _, gone := g.of[id].UnreachableByAll("a"); !gone {
 					t.Fatalf("%s does not take a for gone, silent %t", id, silent)
 				}
 			}
@@ -177,7 +177,7 @@ func TestHangs(t *testing.T) {
 	g.of["a"].SetHangs(true)
 	g.run(2*every, nil)
 	g.want(t, "{[[a b] [a c]] []}", "b", "c")
-	if _, gone := g.of["b"].Gone("a"); !gone {
+	if _, gone := g.of["b"].UnreachableByAll("a"); !gone {
 		t.Error("a hangs and is not gone")
 	}
 	g.run(time.Minute, nil)
@@ -202,7 +202,7 @@ func TestBrokenLink(t *testing.T) {
 		g.want(t, "{[] []}", "a", "b", "c")
 		g.run(3*every, nil)
 		g.want(t, "{[[a b]] []}", "a", "b", "c")
-		_, gone := g.of["a"].Gone("b")
+		_, gone := g.of["a"].UnreachableByAll("b")
 		if _, reached := g.of["a"].Reached("b"); gone || reached {
 			t.Errorf("%v: b is gone %t for a", ways, gone)
 		}
@@ -282,15 +282,15 @@ func TestUnconfirmed(t *testing.T) {
 	current := Report{Revision: revision}
 	for name, stale := range map[string]Report{
 		"old placement":     {Revision: revision - 1},
-		"not dialled yet":   {Revision: revision, Apart: []string{"a"}},
+		"not dialled yet":   {Revision: revision, Unreachable: []string{"a"}},
 		"told so by others": {Revision: revision, Degraded: []string{"a"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var g *group
 			hear := func(r Report, want string) {
 				t.Helper()
-				g.of["a"].Answered(g.now, "b", current)
-				g.of["a"].Answered(g.now, "c", r)
+				g.of["a"].OnAnswer(g.now, "b", current)
+				g.of["a"].OnAnswer(g.now, "c", r)
 				if got := fmt.Sprint(g.of["a"].Unconfirmed(g.now)); got != want {
 					t.Errorf("after %+v: got %s, want %s", r, got, want)
 				}
@@ -318,12 +318,12 @@ func TestUnconfirmed(t *testing.T) {
 func TestStartedMemberYieldsBeforeItTakesItselfForCutOff(t *testing.T) {
 	g := newGroup(3)
 	hear := func() {
-		g.of["a"].Answered(g.now, "b", Report{Revision: revision, Apart: []string{"a"}})
-		g.of["a"].Answered(g.now, "c", Report{Revision: revision, Apart: []string{"a"}})
+		g.of["a"].OnAnswer(g.now, "b", Report{Revision: revision, Unreachable: []string{"a"}})
+		g.of["a"].OnAnswer(g.now, "c", Report{Revision: revision, Unreachable: []string{"a"}})
 	}
 	g.now = g.now.Add(time.Minute) // a slow start does not count
 	hear()
-	g.of["b"].Told(g.now, "a", g.of["a"].Report(revision))
+	g.of["b"].OnHeartbeat(g.now, "a", g.of["a"].Report(revision))
 	g.want(t, "{[] [a]}", "a", "b")
 	g.now = g.now.Add(time.Second)
 	g.of["a"].Tick(g.now)
@@ -337,7 +337,7 @@ func TestFirstJoinerThatCannotDialLeavesTheClaimConfirmed(t *testing.T) {
 	a.SetEligible(g.now, true)
 	a.Unconfirmed(g.now)
 	a.Watch(g.now, revision, []string{"a", "b"})
-	a.Answered(g.now, "b", Report{Revision: revision, Apart: []string{"a"}})
+	a.OnAnswer(g.now, "b", Report{Revision: revision, Unreachable: []string{"a"}})
 	if got := a.Unconfirmed(g.now); got != nil {
 		t.Errorf("got %v, want no unconfirmed member", got)
 	}
@@ -346,10 +346,10 @@ func TestFirstJoinerThatCannotDialLeavesTheClaimConfirmed(t *testing.T) {
 // A report that a newer one has overtaken is ignored. A restarted member counts from 1 again.
 func TestOlderReportIsIgnored(t *testing.T) {
 	g := newGroup(3)
-	g.of["a"].Told(g.now, "b", Report{Start: 1, Seq: 9})
-	g.of["a"].Answered(g.now, "b", Report{Start: 1, Seq: 8, Yielding: []string{"c"}, Hangs: true})
+	g.of["a"].OnHeartbeat(g.now, "b", Report{Start: 1, Seq: 9})
+	g.of["a"].OnAnswer(g.now, "b", Report{Start: 1, Seq: 8, Yielding: []string{"c"}, Hangs: true})
 	g.want(t, "{[] []}", "a")
-	g.of["a"].Told(g.now, "b", Report{Start: 2, Seq: 1, Yielding: []string{"b"}})
+	g.of["a"].OnHeartbeat(g.now, "b", Report{Start: 2, Seq: 1, Yielding: []string{"b"}})
 	g.want(t, "{[] [b]}", "a")
 }
 
@@ -412,8 +412,8 @@ func TestSlowLongAgo(t *testing.T) {
 func TestAnswerOfAnotherStartIsUnsure(t *testing.T) {
 	g := newGroup(2)
 	a := g.of["a"]
-	a.Answered(g.now, "b", Report{Start: 2, Seq: 1})
-	if old, restarted := a.Unsure("b", 1), a.Unsure("b", 2); !old || restarted {
+	a.OnAnswer(g.now, "b", Report{Start: 2, Seq: 1})
+	if old, restarted := a.Unknown("b", 1), a.Unknown("b", 2); !old || restarted {
 		t.Errorf("got unsure %t for the old start and %t for the new one, want true and false", old, restarted)
 	}
 }
@@ -437,7 +437,9 @@ func TestGenerationShowsChanges(t *testing.T) {
 	r, g := rand.New(rand.NewPCG(1, 2)), newGroup(4)
 	d, last := g.of["a"], map[string]Report{}
 	some := func() []string { return g.ids[r.IntN(4):][:r.IntN(4)/3] }
-	results := func() string { return fmt.Sprint(d.current().own, d.Links(), d.current().gone, d.Unconfirmed(g.now)) }
+	results := func() string {
+		return fmt.Sprint(d.current().own, d.Links(), d.current().unreachableByAll, d.Unconfirmed(g.now))
+	}
 	for i := range 20_000 {
 		id, flag := g.ids[1+r.IntN(3)], r.IntN(8) == 0
 		told := last[id]
@@ -451,8 +453,8 @@ func TestGenerationShowsChanges(t *testing.T) {
 		last[id] = told
 		gen, before := d.Generation(), results()
 		[]func(){
-			func() { d.Asked(g.now, id) }, func() { d.Answered(g.now, id, told) }, func() { d.Told(g.now, id, told) },
-			func() { d.Ended(g.now, id, flag) }, func() { d.SetYielding(flag) }, func() { d.SetHangs(flag) },
+			func() { d.OnSend(g.now, id) }, func() { d.OnAnswer(g.now, id, told) }, func() { d.OnHeartbeat(g.now, id, told) },
+			func() { d.OnDisconnect(g.now, id, flag) }, func() { d.SetYielding(flag) }, func() { d.SetHangs(flag) },
 			func() { d.SetFull(flag) }, func() { d.SetEligible(g.now, !flag) }, func() { d.Watch(g.now, told.Revision, g.ids) },
 			func() { g.now = g.now.Add(every); d.Tick(g.now) },
 		}[r.IntN(10)]()
@@ -473,9 +475,9 @@ func TestQuietHeartbeatsAreCheap(t *testing.T) {
 	g.run(time.Second, func() { a.Unconfirmed(g.now) })
 	gen := a.Generation()
 	for _, id := range g.ids[1:] {
-		a.Asked(g.now, id)
-		a.Told(g.now, id, g.of[id].Report(revision+1))
-		a.Answered(g.now, id, g.of[id].Report(revision+2))
+		a.OnSend(g.now, id)
+		a.OnHeartbeat(g.now, id, g.of[id].Report(revision+1))
+		a.OnAnswer(g.now, id, g.of[id].Report(revision+2))
 	}
 	if got := a.Generation(); got != gen {
 		t.Errorf("got generation %d, want %d", got, gen)
@@ -487,7 +489,7 @@ func TestQuietHeartbeatsAreCheap(t *testing.T) {
 func TestUpdatesEndDisagreement(t *testing.T) {
 	for seed := range uint64(2000) {
 		r, g := rand.New(rand.NewPCG(seed, 0)), newGroup(4)
-		tell := func(from, to string) { g.of[to].Told(g.now, from, g.of[from].Report(revision)) }
+		tell := func(from, to string) { g.of[to].OnHeartbeat(g.now, from, g.of[from].Report(revision)) }
 		update := func(from string) bool {
 			if !g.of[from].TakeUpdate() {
 				return false

@@ -11,7 +11,7 @@
 // A link is also broken if only heartbeats pass over it; see [Detector.SetLinkStalled].
 //
 // One member's observation applies only to its own link. A member is gone only if no other member
-// is known to reach it either. See [Links] and [Detector.Gone].
+// is known to reach it either. See [Links] and [Detector.UnreachableByAll].
 //
 // The reports also show whether the other members route this member's keys to it. A member waits
 // for that, up to a limit, before it reports ready. See [Detector.Unconfirmed].

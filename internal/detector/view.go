@@ -6,10 +6,10 @@ import "slices"
 // recomputed only after a change, so that the cost of a heartbeat does not grow with the number of
 // members.
 type view struct {
-	gen   uint64
-	own   Report // without the revision and the numbers
-	links Links
-	gone  map[string]bool // see Detector.Gone
+	gen              uint64
+	own              Report // without the revision and the numbers
+	links            Links
+	unreachableByAll map[string]bool // see Detector.UnreachableByAll
 }
 
 // current returns the cached view of the cluster's connectivity, and recomputes it if it is stale.
@@ -20,11 +20,11 @@ func (d *Detector) current() *view {
 	}
 	own := d.observed()
 	d.hasUpdate = d.hasUpdate || !own.sameRouting(&v.own)
-	*v = view{gen: d.gen, own: own, gone: map[string]bool{}}
+	*v = view{gen: d.gen, own: own, unreachableByAll: map[string]bool{}}
 	v.links = d.combine(v.own)
 	for _, p := range d.peers {
 		if p.lost && d.isLostByAll(p) {
-			v.gone[p.id] = true
+			v.unreachableByAll[p.id] = true
 		}
 	}
 	v.own.Degraded = v.degraded()
@@ -35,8 +35,8 @@ func (d *Detector) current() *view {
 // their keys or have a broken link. Links to a member that nobody reaches do not count.
 func (v *view) degraded() []string {
 	ids := slices.Clone(v.links.Yielding)
-	for _, pair := range v.links.Apart {
-		if !v.gone[pair[0]] && !v.gone[pair[1]] {
+	for _, pair := range v.links.Unreachable {
+		if !v.unreachableByAll[pair[0]] && !v.unreachableByAll[pair[1]] {
 			ids = append(ids, pair[:]...)
 		}
 	}
@@ -48,10 +48,10 @@ func (v *view) degraded() []string {
 // it. They usually mean the previous process, so this one yields instead of believing them. As the only
 // replica that it reaches, it would otherwise activate keys, and fence their owners.
 func (d *Detector) awaitsDials() bool {
-	if d.claim.confirmed || d.ran.Sub(d.firstHeard) >= d.cfg.Timeout {
+	if d.readiness.confirmed || d.ran.Sub(d.firstHeard) >= d.cfg.Timeout {
 		return false
 	}
-	return slices.ContainsFunc(d.peers, func(p *peer) bool { return !p.lost && slices.Contains(p.told.Apart, d.cfg.Self) })
+	return slices.ContainsFunc(d.peers, func(p *peer) bool { return !p.lost && slices.Contains(p.report.Unreachable, d.cfg.Self) })
 }
 
 // observed returns the part of this member's heartbeat report that it observes directly, such as
@@ -62,13 +62,13 @@ func (d *Detector) observed() Report {
 		r.Yielding = append(r.Yielding, d.cfg.Self)
 	}
 	for _, p := range d.peers {
-		if p.unsure() {
-			r.Unsure = append(r.Unsure, p.id)
+		if p.isUnknown() {
+			r.Unknown = append(r.Unknown, p.id)
 		}
 		switch {
 		case p.lost || p.isStalled:
-			r.Apart = append(r.Apart, p.id)
-		case !p.back.IsZero() || slices.Contains(p.told.Yielding, p.id):
+			r.Unreachable = append(r.Unreachable, p.id)
+		case !p.back.IsZero() || slices.Contains(p.report.Yielding, p.id):
 			r.Yielding = append(r.Yielding, p.id)
 		}
 	}
@@ -81,10 +81,10 @@ func (d *Detector) combine(own Report) Links {
 	var l Links
 	awaitsDials := d.awaitsDials()
 	add := func(from string, r Report) {
-		for _, id := range r.Apart {
+		for _, id := range r.Unreachable {
 			isOutdated := id == d.cfg.Self && awaitsDials
 			if id != from && !isOutdated {
-				l.Apart = append(l.Apart, [2]string{min(from, id), max(from, id)})
+				l.Unreachable = append(l.Unreachable, [2]string{min(from, id), max(from, id)})
 			}
 		}
 		l.Yielding = append(l.Yielding, r.Yielding...)
@@ -95,11 +95,11 @@ func (d *Detector) combine(own Report) Links {
 	add(d.cfg.Self, own)
 	for _, p := range d.peers {
 		if !p.lost {
-			add(p.id, p.told)
+			add(p.id, p.report)
 		}
 	}
-	slices.SortFunc(l.Apart, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
-	l.Apart = slices.Compact(l.Apart)
+	slices.SortFunc(l.Unreachable, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
+	l.Unreachable = slices.Compact(l.Unreachable)
 	slices.Sort(l.Yielding)
 	l.Yielding = slices.Compact(l.Yielding)
 	return l

@@ -61,7 +61,7 @@ func (a *archive) isNeeded(p *membership.Placement) bool {
 		m, _ := p.Member(id)
 		_, isReached := a.reachability.Reached(id)
 		// The placement may not show yet that a member is down, or has restarted without its disk.
-		isConfirmed := id == a.ID || isReached && !a.reachability.Unsure(id)
+		isConfirmed := id == a.ID || isReached && !a.reachability.Unknown(id)
 		return m.Down || m.Refilling || !isConfirmed
 	}
 	return p.CountWithoutReadQuorum(isMissing) != 0

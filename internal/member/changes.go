@@ -62,7 +62,7 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 		}
 		// Nobody is left to take the copies. awaitShutdowns does not prevent that if the others
 		// were closed without Leave, or if this member leaves permanently.
-		if allStopped(p, s.Coordinator.Led()) {
+		if allStopped(p, s.Coordinator.HasLeader()) {
 			return false, fmt.Errorf("all others have stopped: %w; stop it instead", ErrLastMember)
 		}
 		return false, nil // Leave returns when the process has ended

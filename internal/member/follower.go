@@ -61,7 +61,7 @@ func (f *follower) apply(p *membership.Placement) {
 	// Only now, because peers assume that a member that reports a revision monitors all its members.
 	f.revision.Store(p.Revision)
 	if f.Coordinator.IsLeader() {
-		f.Transport.Tell() // the others see the revision, and fetch the placement
+		f.Transport.SendHeartbeats() // the others see the revision, and fetch the placement
 	}
 }
 

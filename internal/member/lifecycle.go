@@ -82,7 +82,7 @@ func (l *lifecycle) run() {
 	backoff := syncx.Backoff{First: pollInterval, Max: maxRoundInterval}
 	for rounds := 0; ; {
 		verdict := l.act()
-		if l.Coordinator.Led() {
+		if l.Coordinator.HasLeader() {
 			lastContact = time.Now()
 		}
 		isCutOff := time.Since(lastContact) > 2*l.DownAfter || l.checkNotLost() != nil

@@ -15,7 +15,7 @@ func (c *checks) NoLeader() string {
 	if st.LeaderID != "" && minority == "" {
 		return ""
 	}
-	why := cmp.Or(c.refusedText(), c.Coordinator.Alone(), minority, "no leader is known")
+	why := cmp.Or(c.refusedText(), c.Coordinator.NoLeaderReason(), minority, "no leader is known")
 	if c.IsOut() { // the other members only seem to be down, because they refuse this one
 		why = c.unlistedText()
 	}
@@ -43,7 +43,7 @@ func (c *checks) minority(servers []coordinator.Server) string {
 			continue
 		}
 		voters++
-		if _, gone := c.reachability.Gone(s.ID); gone {
+		if _, gone := c.reachability.UnreachableByAll(s.ID); gone {
 			lost = append(lost, s.ID)
 		}
 	}

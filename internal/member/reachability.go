@@ -32,21 +32,21 @@ type reachability struct {
 	diskFull atomic.Bool   // see store.Space.IsFull
 	diskSlow atomic.Bool   // see slowWriteTime
 
-	mu          sync.Mutex
-	lost        uint64 // number of times that a member was found gone
-	d           *detector.Detector
-	reviewed    uint64          // generation of d at the last review
-	links       detector.Links  // the links last passed to the engine
-	members     []string        // members that get heartbeats
-	gone        map[string]bool // members that no member reaches
-	unreachable map[string]bool // members that this member does not reach
+	mu               sync.Mutex
+	lost             uint64 // number of times that a member was found gone
+	d                *detector.Detector
+	reviewed         uint64          // generation of d at the last review
+	links            detector.Links  // the links last passed to the engine
+	members          []string        // members that get heartbeats
+	unreachableByAll map[string]bool // members that no member reaches
+	unreachable      map[string]bool // members that this member does not reach
 
 	unconfirmed []string // see detector.Detector.Unconfirmed
 }
 
 func newReachability(k *clusterView) *reachability {
 	r := &reachability{clusterView: k, every: max(minHeartbeatInterval, min(k.DownAfter/heartbeatsPerTimeout, maxHeartbeatInterval)),
-		reported: make(chan struct{}, 1), gone: map[string]bool{}, unreachable: map[string]bool{}}
+		reported: make(chan struct{}, 1), unreachableByAll: map[string]bool{}, unreachable: map[string]bool{}}
 	r.d = detector.New(detector.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Timeout: r.DownAfter}, time.Now())
 	r.d.SetYielding(true)
 	return r
@@ -125,7 +125,7 @@ func (r *reachability) watch(p *membership.Placement) {
 		r.d.SetEligible(now, eligible)
 		r.members = ids
 		left := func(id string, _ bool) bool { return !slices.Contains(ids, id) }
-		maps.DeleteFunc(r.gone, left)
+		maps.DeleteFunc(r.unreachableByAll, left)
 		maps.DeleteFunc(r.unreachable, left)
 	})
 	r.Transport.Watch(ids)
@@ -150,7 +150,7 @@ func (r *reachability) do(f func(now time.Time)) {
 		r.Transport.Drop(id)
 	}
 	if changed || hasUpdate {
-		r.Transport.Tell()
+		r.Transport.SendHeartbeats()
 	}
 	if changed {
 		r.Coordinator.Nudge()
@@ -174,8 +174,8 @@ func (r *reachability) review() (dropped []string, changed bool) {
 				dropped = append(dropped, id)
 			}
 		}
-		if _, gone := r.d.Gone(id); gone != r.gone[id] {
-			r.gone[id] = gone
+		if _, gone := r.d.UnreachableByAll(id); gone != r.unreachableByAll[id] {
+			r.unreachableByAll[id] = gone
 			changed = true
 			r.Logger.Info("member seen from here", "member", id, "gone", gone)
 			if gone {
@@ -191,25 +191,25 @@ func (r *reachability) review() (dropped []string, changed bool) {
 	return dropped, changed
 }
 
-// Tell returns the payload of this member's heartbeats: its own state and which members it
-// reaches. Tell, Asked, Answered, LanesChecked, Told and Ended implement transport.HeartbeatHandler.
-func (r *reachability) Tell() []byte {
+// Payload returns the payload of this member's heartbeats: its own state and which members it
+// reaches. It and the methods named On... implement transport.HeartbeatHandler.
+func (r *reachability) Payload() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Report(r.revision.Load()).Append(nil)
 }
 
-func (r *reachability) Asked(member string) {
+func (r *reachability) OnSend(member string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.d.Asked(time.Now(), member)
+	r.d.OnSend(time.Now(), member)
 }
 
-func (r *reachability) Answered(member string, told []byte) {
-	r.onReport(member, told, (*detector.Detector).Answered)
+func (r *reachability) OnAnswer(member string, told []byte) {
+	r.onReport(member, told, (*detector.Detector).OnAnswer)
 }
 
-func (r *reachability) LanesChecked(member string, isStalled bool) {
+func (r *reachability) OnLanesChecked(member string, isStalled bool) {
 	r.mu.Lock()
 	before := r.d.Generation()
 	r.d.SetLinkStalled(member, isStalled) // run reviews it at its next tick
@@ -224,8 +224,8 @@ func (r *reachability) LanesChecked(member string, isStalled bool) {
 	}
 }
 
-func (r *reachability) Told(member string, told []byte) {
-	r.onReport(member, told, (*detector.Detector).Told)
+func (r *reachability) OnHeartbeat(member string, told []byte) {
+	r.onReport(member, told, (*detector.Detector).OnHeartbeat)
 }
 
 func (r *reachability) onReport(member string, told []byte, note func(*detector.Detector, time.Time, string, detector.Report)) {
@@ -245,16 +245,16 @@ func (r *reachability) onReport(member string, told []byte, note func(*detector.
 	}
 }
 
-func (r *reachability) Ended(member string, dead bool) {
-	r.do(func(now time.Time) { r.d.Ended(now, member, dead) })
+func (r *reachability) OnDisconnect(member string, dead bool) {
+	r.do(func(now time.Time) { r.d.OnDisconnect(now, member, dead) })
 }
 
-// Gone reports whether no member reaches the given member, as far as this one knows, and since
-// when. Gone, Reached, Unsure and Apart implement coordinator.Peers.
-func (r *reachability) Gone(member string) (since time.Time, gone bool) {
+// UnreachableByAll reports whether no member reaches the given member, as far as this one knows, and since
+// when. It, Reached, Unknown and Unreachable implement coordinator.Peers.
+func (r *reachability) UnreachableByAll(member string) (since time.Time, gone bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.d.Gone(member)
+	return r.d.UnreachableByAll(member)
 }
 
 // Reached reports whether this member reaches another member, and since when.
@@ -264,22 +264,22 @@ func (r *reachability) Reached(member string) (since time.Time, reached bool) {
 	return r.d.Reached(member)
 }
 
-// Unsure reports whether the failure detector has no verdict yet on the process that the placement
+// Unknown reports whether the failure detector has no verdict yet on the process that the placement
 // lists for the given member. This keeps a restarted member marked as down until its new process
 // has registered. Otherwise its keys would be given back to the process that has exited.
-func (r *reachability) Unsure(member string) bool {
+func (r *reachability) Unknown(member string) bool {
 	if !r.isOpen() { // the coordinator may become the leader before Start
 		return true
 	}
 	m, _ := r.Placement().Member(member)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.d.Unsure(member, m.Start)
+	return r.d.Unknown(member, m.Start)
 }
 
-// Apart reports whether the failure detector has found that this member cannot reach the given
+// Unreachable reports whether the failure detector has found that this member cannot reach the given
 // one. It returns false while that is still unknown.
-func (r *reachability) Apart(member string) bool {
+func (r *reachability) Unreachable(member string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.unreachable[member]
@@ -290,7 +290,7 @@ func (r *reachability) Apart(member string) bool {
 func (r *reachability) Counts() (gone int, lost uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, g := range r.gone {
+	for _, g := range r.unreachableByAll {
 		if g {
 			gone++
 		}

@@ -69,7 +69,7 @@ func (c *checks) IsOut() bool { return c.isRemoved() || c.checkNotLost() != nil 
 // or through another member. Otherwise it is cut off, or the cluster is down.
 func (c *checks) reachesQuorum(p *membership.Placement) bool {
 	isGone := func(id string) bool {
-		_, gone := c.reachability.Gone(id)
+		_, gone := c.reachability.UnreachableByAll(id)
 		return gone
 	}
 	for set := range p.ReplicaSets(p.Count("")) {
@@ -140,7 +140,7 @@ func (c *checks) unlistedText() string {
 	if err := c.lifecycle.refusal.Load(); err != nil {
 		return (*err).Error()
 	}
-	if !c.Coordinator.Led() {
+	if !c.Coordinator.HasLeader() {
 		return "this process needs a leader to register; " + cmp.Or(c.refusedText(), "a majority of the voters must run")
 	}
 	return "the log does not list this incarnation and start yet"

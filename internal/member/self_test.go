@@ -131,7 +131,7 @@ func TestCoordinatorCallsBeforeStart(t *testing.T) {
 			reflect.ValueOf(s).MethodByName(m.Name).Call(args) // must not panic
 		}
 	}
-	if !s.Unsure("m2") {
+	if !s.Unknown("m2") {
 		t.Error("the failure detector has a verdict before it runs")
 	}
 }

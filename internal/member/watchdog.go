@@ -154,7 +154,7 @@ func stacks() string {
 // closes itself, so that the other members notice even if closing the node hangs.
 func (g *supervisor) fail(err error) {
 	g.Logger.Error("this member ends", "member", g.ID, "error", err)
-	if g.stalled.Load() == nil && g.Coordinator.Led() && g.Coordinator.Err() == nil {
+	if g.stalled.Load() == nil && g.Coordinator.HasLeader() && g.Coordinator.Err() == nil {
 		ctx, done := context.WithTimeout(g.ctx, handOverTimeout)
 		g.Coordinator.StepAside(ctx)
 		g.lifecycle.stopped(ctx)

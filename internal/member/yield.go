@@ -27,7 +27,7 @@ const (
 // Yield prepares a graceful stop. It transfers the Raft leadership, and then the ownership of this
 // member's keys if another member can take them. It spends at most yieldTimeout on that.
 func (l *lifecycle) Yield() {
-	if !l.isOpen() || !l.Coordinator.Led() || l.Coordinator.Err() != nil {
+	if !l.isOpen() || !l.Coordinator.HasLeader() || l.Coordinator.Err() != nil {
 		return
 	}
 	p := l.Placement()

@@ -65,7 +65,7 @@ func (r *Reporter) localStatus(ctx context.Context, _ peer.None) (admin.MemberSt
 		}
 	}
 	links := r.Member.Links()
-	out.BrokenLinks = links.Apart
+	out.BrokenLinks = links.Unreachable
 	out.Yielding = links.Yielding
 	out.UnconfirmedBy = r.Member.UnconfirmedBy()
 	bulk := r.Transport.Stats().Lanes["bulk"]

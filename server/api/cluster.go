@@ -159,7 +159,7 @@ func (h *clusterHandlers) catchUpIfAsked(r *http.Request) error {
 		return nil
 	}
 	err := h.catchUp(r)
-	if why := h.coord.Alone(); why != "" && errors.Is(err, coordinator.ErrNoLeader) {
+	if why := h.coord.NoLeaderReason(); why != "" && errors.Is(err, coordinator.ErrNoLeader) {
 		return problem("no-leader", "%s", why)
 	}
 	return err

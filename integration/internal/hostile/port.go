@@ -190,7 +190,7 @@ func (a *Attacker) peerRequests(to Target) []peerRequest {
 		{"fetch", coordinator.RequestFetch.Kind, msgpack.Marshal(a.rng.Uint64N(p.Revision + 2)), true},
 		{"join", coordinator.RequestJoin.Kind, join(a.ID, pick(a, "127.0.0.1:1", "nowhere.invalid:1", victim.Address)), true},
 		{"a join in the name of a member", coordinator.RequestJoin.Kind, join(victim.ID, pick(a, "127.0.0.1:1", victim.Address)), false},
-		{"a claim in the name of a member", coordinator.RequestClaim.Kind, join(victim.ID, "127.0.0.1:1"), false},
+		{"a claim in the name of a member", coordinator.RequestID.Kind, join(victim.ID, "127.0.0.1:1"), false},
 		{"a verdict in the name of a member", coordinator.RequestVerdict.Kind,
 			msgpack.Marshal(map[string]any{"id": victim.ID, "incarnation": victim.Incarnation}), false},
 	}

@@ -309,7 +309,7 @@ func (h *host) step(in core.Input) {
 	}
 	h.s.checks.came(h, in)
 	run := h.run
-	takers := core.Takers(in, len(h.cores))
+	takers := core.ShardsOf(in, len(h.cores))
 	if takers&(takers-1) != 0 {
 		h.delayShard(in)
 	}

@@ -353,9 +353,9 @@ func describeBody(b protocol.Body) string {
 		return fmt.Sprintf("confirmed %s %s promised %s op %x", b.Key, b.Code, b.Promised, b.Op)
 	case *protocol.Purge:
 		return fmt.Sprintf("purge %d copies", len(b.Copies))
-	case *protocol.Empty:
+	case *protocol.TombstoneCheck:
 		return fmt.Sprintf("empty %d copies", len(b.Copies))
-	case *protocol.Emptied:
+	case *protocol.TombstoneChecked:
 		return fmt.Sprintf("%d copies kept", len(b.Kept))
 	}
 	return describeBulk(b)

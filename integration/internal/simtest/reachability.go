@@ -35,7 +35,7 @@ func (in injector) drawReachability(truth bool) (r core.Reach) {
 		for _, b := range s.hosts[:i] {
 			apart := s.net.isCut(link{a.id, b.id}) || s.net.isCut(link{b.id, a.id}) || !a.up() || !b.up()
 			if truth && apart || !truth && s.chance(0.25) {
-				r.Apart = append(r.Apart, [2]string{a.id, b.id})
+				r.Unreachable = append(r.Unreachable, [2]string{a.id, b.id})
 			}
 		}
 		if s.chance(0.1) {
@@ -70,7 +70,7 @@ func (s *Sim) resetReachability() {
 	third := slices.ContainsFunc(s.hosts, func(h *host) bool { return h != a && h != b && h != s.dead })
 	if s.o.Faults.Apart && a != b && third {
 		s.fault("apart")
-		r.Apart = [][2]string{{a.id, b.id}}
+		r.Unreachable = [][2]string{{a.id, b.id}}
 	}
 	for _, h := range s.hosts {
 		h.belief = core.Reach{}

@@ -198,7 +198,7 @@ func (w *world) checkStable() error {
 		if !membership.In(p.Base, m.id) {
 			return fmt.Errorf("%s is not on the ring %v", m.id, p.Base)
 		}
-		if c := coordinator.Of(m.node); !c.Led() || c.AwaitsVote() {
+		if c := coordinator.Of(m.node); !c.HasLeader() || c.AwaitsVote() {
 			return fmt.Errorf("%s has no leader, or no vote yet", m.id)
 		}
 		if record, _ := p.Member(m.id); record.DiskFull {

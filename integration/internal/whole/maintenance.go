@@ -300,7 +300,7 @@ func (f *featureRun) declareLost(stale int, lost ...int) bool {
 	c := coordinator.Of(node)
 	// A leader that has lost its quorum takes a moment to step down, so each attempt asks again.
 	return f.until("recover, and declare a loss", func(ctx context.Context) error {
-		if !c.Led() {
+		if !c.HasLeader() {
 			if err := f.recoverAt(ctx, stale); err != nil {
 				return err
 			}

@@ -13,9 +13,9 @@ import (
 	"chainmail/internal/peer"
 )
 
-// claimRequest asks the leader whether a starting process may use a member ID, so that no two
+// idRequest asks the leader whether a starting process may use a member ID, so that no two
 // processes run as the same member.
-type claimRequest struct {
+type idRequest struct {
 	ID      string             `json:"id"`
 	Address string             `json:"address"`
 	Process string             `json:"process"`
@@ -29,19 +29,19 @@ type claimRequest struct {
 }
 
 // Subject implements peer.Subject.
-func (q claimRequest) Subject() string { return q.ID }
+func (q idRequest) Subject() string { return q.ID }
 
-func (c *Coordinator) newClaimRequest() claimRequest {
-	return claimRequest{ID: c.cfg.Self.ID, Address: c.cfg.Self.Address, Process: c.process, Store: *c.self.Load(),
+func (c *Coordinator) newIDRequest() idRequest {
+	return idRequest{ID: c.cfg.Self.ID, Address: c.cfg.Self.Address, Process: c.process, Store: *c.self.Load(),
 		Empty: !c.gate.isOpen(), Recovered: c.Placement().Recovered.Began(),
 		Program: c.cfg.Self.Program, Supports: c.cfg.Self.Supports}
 }
 
-// claim asks the leader whether this process may run under its member ID. It returns ErrTaken if
+// requestID asks the leader whether this process may run under its member ID. It returns ErrTaken if
 // another process already does. It does not wait for an election, so that the caller can ask for
 // its verdict before this member votes.
-func (c *Coordinator) claim(ctx context.Context) error {
-	_, err := RequestClaim.Call(ctx, c.leaderRequestOnce, c.newClaimRequest())
+func (c *Coordinator) requestID(ctx context.Context) error {
+	_, err := RequestID.Call(ctx, c.leaderRequestOnce, c.newIDRequest())
 	return err
 }
 
@@ -74,7 +74,7 @@ const defaultIDReservation = 150 * time.Second
 
 // checkClusterVersion returns ErrClusterVersion if the requester's binary does not support the
 // cluster version, and so could not read the Raft log.
-func (c *requestHandler) checkClusterVersion(q claimRequest) error {
+func (c *requestHandler) checkClusterVersion(q idRequest) error {
 	m := membership.Member{ID: q.ID, Program: q.Program, Supports: q.Supports}
 	if r := c.Placement().Unsupported(m); r.Code != membership.CodeOK {
 		return fmt.Errorf("%w: %s", ErrClusterVersion, r.Text)
@@ -91,7 +91,7 @@ func (c *requestHandler) checkClusterVersion(q claimRequest) error {
 // there is no response at all, the member's machine may be dead or only partitioned. A requester
 // that has the member's Raft state then gets the ID as soon as no member can reach the old
 // process. Any other requester has to wait longer; see idReservation.
-func (c *requestHandler) checkDuplicateProcess(ctx context.Context, q claimRequest) error {
+func (c *requestHandler) checkDuplicateProcess(ctx context.Context, q idRequest) error {
 	if q.Process == c.process { // the leader asks for its own ID
 		return nil
 	}
@@ -128,7 +128,7 @@ func (c *requestHandler) checkDuplicateProcess(ctx context.Context, q claimReque
 // idReservation returns how long the ID of an unreachable member is withheld from the requester.
 // The reservation ends before the member is removed automatically, so that a new machine can take
 // over a dead one's position on the ring.
-func (c *requestHandler) idReservation(q claimRequest) time.Duration {
+func (c *requestHandler) idReservation(q idRequest) time.Duration {
 	switch {
 	case !q.Empty: // it has the member's Raft state, so it is most likely that member
 		return 0
