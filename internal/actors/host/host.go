@@ -218,12 +218,12 @@ func (i *instance) runLocked(e *protocol.Execute) (x *protocol.Executed) {
 	i.mu.Lock()
 	defer func() {
 		if x == nil { // the handler has called runtime.Goexit, so its changes must be discarded
-			i.st = nil
+			i.Discard()
 		}
 		i.mu.Unlock()
 	}()
 	if i.isStale.Swap(false) {
-		i.st = nil
+		i.Discard()
 	}
 	x = i.h.finishWrite(e, i.h.dispatch(e, i))
 	_, isActive := e.State.Get(protocol.ActivePage)

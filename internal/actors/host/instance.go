@@ -19,6 +19,19 @@ import (
 	"chainmail/rpc"
 )
 
+// loadState says what instance.st holds.
+type loadState uint8
+
+const (
+	// notLoaded means that st is nil. The next message loads the stored state.
+	notLoaded loadState = iota
+	// loaded means that OnActivate has prepared st, and that all changes to st go to the replicas.
+	loaded
+	// loadedUncommitted means that st has changes of OnActivate that are only in memory, because the
+	// key does not exist and no message has created it yet.
+	loadedUncommitted
+)
+
 // instance is the in-memory object of one activation: the actor's decoded state, its timers and
 // its background work.
 type instance struct {
@@ -28,12 +41,11 @@ type instance struct {
 	key protocol.Key
 	ctx lazyCtx // ends with the activation; its Turn is &background
 
-	mu         syncx.Mutex   // held while a message is running
-	ended      bool          // the activation has ended
-	st         *state        // nil: not loaded yet
+	mu         syncx.Mutex // held while a message is running
+	ended      bool        // the activation has ended
+	loadState  loadState
+	st         *state        // the decoded state; see loadState
 	dedup      *dedup.Table  // dedup table, cached only if it is large; see dedupTable
-	activated  bool          // OnActivate has been called on st
-	unsaved    bool          // OnActivate's changes to st are uncommitted: the key does not exist
 	background Turn          // Turn of code that runs outside a message, see Turn.isBackground
 	runStarted bool          // Type.Run was started
 	hasWork    bool          // the last message left work for Run
@@ -87,42 +99,30 @@ func (i *instance) activation(*protocol.Execute) *activation { return i.act }
 
 // Discard drops the in-memory state, because the last handler's changes will not be committed. The
 // next message loads it again.
-func (i *instance) Discard() { i.st = nil }
+func (i *instance) Discard() {
+	i.loadState = notLoaded
+	i.st = nil
+}
 
-// runTurn runs one turn of the actor: it loads the state, calls the handler, and returns the
-// answer and the changes to commit, including those of indexes and expiry. m is the durable
-// message that the request comes from, or nil.
+// runTurn runs one turn of the actor: it loads the state, runs the handler, and returns the answer
+// and the changes to commit. m is the durable message that the request comes from, or nil.
 func (i *instance) runTurn(e *protocol.Execute, m *messages.Message) *protocol.Executed {
-	ctx := &turnCtx{turn: Turn{i: i, e: e, received: m, path: e.Path, freeBytes: e.FreeBytes()}, meta: e.Metadata}
+	ctx := i.beginTurn(e, m)
+	defer i.endTurn(ctx)
 	t := &ctx.turn
-	ctx.lazyCtx = lazyCtx{Context: &i.ctx, of: t, deadline: time.Now().Add(time.Duration(e.Deadline - e.Now))}
-	i.running.Store(ctx)
-	defer func() {
-		i.running.Store(nil)
-		ctx.end()
-		t.end()
-	}()
 	if i.h.cfg.Caller.IsForbidden(&e.Request) {
 		// The member that accepted the call may not have known yet that the method is private.
 		return i.failed(t, e, protocol.Errorf(protocol.AppInvalid, calls.PrivateRefusal))
 	}
-	if i.unsaved && !i.d.isReadOnly(e.Method) {
-		// This message may create the key. OnActivate runs again, so that its changes, which are
-		// only in memory so far, become part of that commit.
-		i.st = nil
+	if i.loadState == loadedUncommitted && !i.d.isReadOnly(e.Method) {
+		// This message may create the key. OnActivate runs again, so that its changes become part
+		// of that commit.
+		i.Discard()
 	}
-	switch e.Method { // these must not wake the actor, which could change its state, or fail to load it
-	case protocol.WatchMethod:
-		return i.h.runWatch(ctx, e)
-	case holdsMethod:
-		return i.runHolds(e)
-	case skipIndexesMethod:
-		return i.runSkipIndexes(e)
-	case convertMethod:
-		if i.st == nil {
-			return i.runConvert(ctx, e)
-		}
+	if x := i.runWithoutLoading(ctx, e); x != nil {
+		return x
 	}
+
 	loadChanges, err := i.ensureLoaded(ctx, t, e)
 	if err != nil {
 		return i.failed(t, e, err)
@@ -130,34 +130,65 @@ func (i *instance) runTurn(e *protocol.Execute, m *messages.Message) *protocol.E
 	if e.IsReadOnly && (len(loadChanges) > 0 || i.backgroundWork(e) != kinds.NoWork) {
 		return needsEpoch(e) // before the handler, which would otherwise run twice
 	}
+	st := i.st // a handler that fails or deletes the key may discard i.st
+
 	if e.RequestID == "" || i.d.isReadOnly(e.Method) { // a query may run again
-		return i.runLoaded(ctx, e, loadChanges, nil)
+		return i.prepareCommit(ctx, st, loadChanges, i.runHandler(ctx, e))
 	}
 	table := i.dedupTable(e)
 	if isCached := table == i.dedup; !isCached {
 		defer table.Free()
 	}
 	if duplicate := findDuplicate(table, e); duplicate != nil {
-		return i.runLoaded(ctx, e, loadChanges, duplicate)
+		return i.prepareCommit(ctx, st, loadChanges, i.h.interceptDuplicate(ctx, e, duplicate))
 	}
+	x := i.prepareCommit(ctx, st, loadChanges, i.runHandler(ctx, e))
 	// This comes last, because a unique index may still turn the handler's success into a failure.
-	return recordRequest(table, e, i.runLoaded(ctx, e, loadChanges, nil))
+	return recordRequest(table, e, x)
 }
 
-// runLoaded is the part of a turn after the state is loaded, which has made loadChanges. duplicate
-// is the outcome that the dedup table has for the message. If it is nil, the handler runs.
-func (i *instance) runLoaded(ctx *turnCtx, e *protocol.Execute, loadChanges []protocol.Change,
-	duplicate *protocol.Executed) (x *protocol.Executed) {
-	t := &ctx.turn
-	st := i.st // a failing message may set i.st to nil
-	if duplicate != nil {
-		x = i.h.interceptDuplicate(ctx, e, duplicate)
-	} else {
-		x = i.runHandler(ctx, e)
+// beginTurn returns the context of the turn for e, and registers it, so that interrupt can cancel it.
+func (i *instance) beginTurn(e *protocol.Execute, m *messages.Message) *turnCtx {
+	ctx := &turnCtx{turn: Turn{i: i, e: e, received: m, path: e.Path, freeBytes: e.FreeBytes()}, meta: e.Metadata}
+	ctx.lazyCtx = lazyCtx{Context: &i.ctx, of: &ctx.turn, deadline: time.Now().Add(time.Duration(e.Deadline - e.Now))}
+	i.running.Store(ctx)
+	return ctx
+}
+
+func (i *instance) endTurn(ctx *turnCtx) {
+	i.running.Store(nil)
+	ctx.end()
+	ctx.turn.end()
+}
+
+// runWithoutLoading runs the internal methods that must not load the actor, because loading could
+// change its state, or fail. It returns nil for all other messages.
+func (i *instance) runWithoutLoading(ctx *turnCtx, e *protocol.Execute) *protocol.Executed {
+	switch e.Method {
+	case protocol.WatchMethod:
+		return i.h.runWatch(ctx, e)
+	case holdsMethod:
+		return i.runHolds(e)
+	case skipIndexesMethod:
+		return i.runSkipIndexes(e)
+	case convertMethod:
+		if i.loadState == notLoaded { // a loaded state is converted already
+			return i.runConvert(ctx, e)
+		}
 	}
+	return nil
+}
+
+// prepareCommit completes x, the outcome of a handler that has run on st. It adds loadChanges, which
+// loading has made, and the changes of the expiry, the indexes, the @active marker and the timers.
+func (i *instance) prepareCommit(ctx *turnCtx, st *state, loadChanges []protocol.Change, x *protocol.Executed) *protocol.Executed {
+	t := &ctx.turn
+	e := t.e
 	if !st.exists && !kinds.ChangesState(x.Changes) {
 		// A query or a failed handler must not create the key, so loadChanges are not committed.
-		i.unsaved = i.d.OnActivate != nil
+		if i.loadState == loaded && i.d.OnActivate != nil {
+			i.loadState = loadedUncommitted
+		}
 		i.hasWork = false // the write that brought work may have been refused
 		return x
 	}
@@ -172,7 +203,7 @@ func (i *instance) runLoaded(ctx *turnCtx, e *protocol.Execute, loadChanges []pr
 	// includes the changes of Migrate and OnActivate.
 	if isWrite || len(loadChanges) > 0 || hostMethodOf(e.Method).updatesIndexes {
 		if err := i.updateIndexes(ctx, i.st, e, x); err != nil {
-			i.st = nil // the next message loads the state without these changes
+			i.Discard() // the next message loads the state without these changes
 			return i.failed(t, e, err)
 		}
 	}
@@ -198,18 +229,18 @@ func (d *Type) isWrite(method string) bool {
 // ensureLoaded loads the state if it is not loaded, which includes running Migrate and OnActivate. It
 // returns the changes that those two made.
 func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *protocol.Execute) ([]protocol.Change, error) {
-	if i.st != nil {
-		if !i.unsaved { // otherwise e.State lacks the changes of OnActivate, which queries must see
-			i.st.rebase(e.State)
-		}
+	switch i.loadState {
+	case loaded:
+		i.st.rebase(e.State)
+		return nil, nil
+	case loadedUncommitted: // e.State lacks the changes of OnActivate, which queries must see
 		return nil, nil
 	}
-	i.activated = false
-	i.unsaved = false
 	st, out, err := i.load(e)
 	if err != nil {
 		return nil, err
 	}
+	i.loadState = loaded
 	i.st = st
 	st.exists = e.State.HasState()
 	st.setMaxBytes(int64(i.h.cfg.Caller.MaxState()))
@@ -226,10 +257,9 @@ func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *protocol.Execut
 		return err
 	})
 	if err != nil {
-		i.st = nil // no handler may see a half-activated state; the next message tries again
+		i.Discard() // no handler may see a half-activated state; the next message tries again
 		return nil, err
 	}
-	i.activated = true
 	return append(out, t.runDeferred()...), nil
 }
 
@@ -352,7 +382,7 @@ func (i *instance) call(ctx context.Context, t *Turn, e *protocol.Execute) ([]by
 	switch e.Method {
 	case protocol.TouchMethod, protocol.IdleMethod: // updateBackgroundWork acts on these
 		return nil, nil
-	case convertMethod: // the state is converted, and runLoaded updates the indexes
+	case convertMethod: // the state is converted, and prepareCommit updates the indexes
 		return nil, nil
 	case doneMethod: // stopping removes the @active marker, so the sweep does not restart Run
 		t.stop = true
@@ -396,7 +426,7 @@ func isFinal(err error) bool {
 // undo rolls back the changes of a failed handler.
 func (i *instance) undo() {
 	if i.protected("undo", i.st.undo) != nil {
-		i.st = nil // the next message loads the state again and reports what is wrong
+		i.Discard() // the next message loads the state again and reports what is wrong
 	}
 }
 
@@ -407,7 +437,7 @@ func (i *instance) updateBackgroundWork(e *protocol.Execute, x *protocol.Execute
 		syncx.Signal(i.changed)
 	}
 	i.hasWork = kinds.UpdateActiveMarker(e, x, i.backgroundWork(e))
-	if i.hasWork && i.st != nil {
+	if i.hasWork && i.loadState != notLoaded {
 		i.startRun()
 	}
 }
@@ -419,7 +449,7 @@ func (i *instance) backgroundWork(e *protocol.Execute) kinds.Work {
 		return kinds.NoWork
 	case i.d.HasWork == nil:
 		return kinds.StoppableWork
-	case i.st == nil: // a failure has discarded the state, so the stored marker still describes it
+	case i.loadState == notLoaded: // a failure has discarded the state, so the stored marker still describes it
 		if _, isMarked := e.State.Get(protocol.ActivePage); isMarked {
 			return kinds.PendingWork
 		}
@@ -475,9 +505,8 @@ func (i *instance) end(reason string) {
 	}
 	i.ended = true
 	cancelTimers(i.timers)
-	// OnDeactivate must not see a state that was discarded or deleted, or that OnActivate has not prepared.
-	isPrepared := i.st != nil && reason != deletedByOperator && i.activated == (i.d.OnActivate != nil)
-	if i.d.OnDeactivate == nil || !isPrepared {
+	// OnDeactivate must not see a state that was discarded or deleted.
+	if i.d.OnDeactivate == nil || i.loadState == notLoaded || reason == deletedByOperator {
 		return
 	}
 	err := i.protected("OnDeactivate", func() error {

@@ -253,8 +253,7 @@ func (i *instance) applyDeferred(t *Turn) []protocol.Change {
 	if t.deleted {
 		// Timers and reminders go with the key, including those that this handler has set. Its
 		// durable messages are still sent.
-		i.st = nil
-		i.activated = false
+		i.Discard()
 		t.timers = []func(){func() { cancelTimers(i.timers) }}
 		return append([]protocol.Change{{Delete: true}}, t.takeMessages()...)
 	}
