@@ -16,7 +16,8 @@
 //
 //	Raft and its workarounds
 //	  raft.go, fsm.go, propose.go     start Raft, apply its entries, and propose commands
-//	  internal/raftstore/, command/   the log on disk, and the encoding of entries
+//	  internal/raftstore/, logger.go  the Raft log on disk; the logger for Raft
+//	  command/                        the encoding of entries
 //	  rpcfilter.go, authorize.go,     keep out RPCs that would crash Raft or undo a vote
 //	  validate.go, gate.go
 //	  election.go, redial.go,         quick elections, and peers that are down or have moved

@@ -39,8 +39,8 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 // JSON, or with Error. An empty body is refused unless Req has no fields, like actor.None, and null
 // is refused unless a Req can be nil. Unknown fields and bodies above 1 MiB are
 // refused, and so are a browser's writes from other origins (see http.CrossOriginProtection).
-// All handlers in a process together hold at most 32 MiB of bodies that have more than 16 KiB or an
-// unknown length. Further such requests fail as overloaded, so give your server a ReadTimeout.
+// All handlers in a process together hold at most 32 MiB of bodies above 16 KiB, and less under a small
+// Limits.Memory. Further such requests fail as overloaded, so give your server a ReadTimeout.
 // The request's context ends after the duration in ?timeout=, by default 5 s.
 func JSON[Req, Resp any](f func(*http.Request, Req) (Resp, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(w, r, f) })
