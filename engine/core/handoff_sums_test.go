@@ -145,6 +145,16 @@ func TestMalformedDigestsAreRejected(t *testing.T) {
 	}
 }
 
+// Sums for replica counts that no type has would cost a table of buckets, and say nothing.
+func TestRefusedComparisonReadsNoSums(t *testing.T) {
+	a := withSums(Config{Self: "a", Incarnation: 1}, manyCopies(3), joinOfB(0))
+	tables := len(a.copies.sums.tables)
+	a.sweep.comparison.compare(&protocol.Message{From: "b", Version: 2}, &protocol.Compare{Replicas: 7, Digests: digestFrom(0)})
+	if got := len(a.copies.sums.tables); got != tables {
+		t.Errorf("got %d tables of sums, want %d", got, tables)
+	}
+}
+
 // TestSilentReplicaKeepsOrphans checks that equal sums of some replicas are not enough to drop a copy.
 func TestSilentReplicaKeepsOrphans(t *testing.T) {
 	const keys, silence = 100, stallTimeout + 1000*ms

@@ -2,6 +2,7 @@ package core
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -387,5 +388,32 @@ func TestNoPollBeginsDuringARepair(t *testing.T) {
 	s.handover.resumed = true
 	if s.awaitPoll() != nil {
 		t.Error("got a poll, want none")
+	}
+}
+
+// A replica that has collected a key refuses the old epoch for good. The write succeeds with the
+// other two, and the activation ends, so that the next one gets an epoch that all three accept.
+func TestActivationEndsIfAReplicaHasCollectedItsKey(t *testing.T) {
+	s := newProbeScene(t, nil)
+	s.drop = func(m protocol.Message) bool {
+		if b, ok := m.Body.(*protocol.Accepted); ok && m.From == "b" {
+			b.Code = protocol.CodeCollected
+		}
+		return false
+	}
+	s.outcome = func(_ *protocol.Execute, x *protocol.Executed) {
+		x.Changes = []protocol.Change{{Name: "v", Data: []byte("1")}}
+	}
+	var reasons []string
+	observe := s.on
+	s.on = func(id string, x Effect) {
+		if ended, ok := x.(*protocol.Ended); ok {
+			reasons = append(reasons, ended.Reason)
+		}
+		observe(id, x)
+	}
+	s.call(t, "put")
+	if !slices.Equal(reasons, []string{"fenced"}) {
+		t.Errorf("got activations that ended for %q, want one that was fenced", reasons)
 	}
 }
