@@ -110,7 +110,7 @@ func (a *agent) run(ctx context.Context) error {
 		return fail(exitFailed, startHint(err), "start: %w", err)
 	}
 	defer a.stop()
-	defer stopping()
+	defer stopping() // before stop, which would otherwise wait for the application's event streams
 	go a.notifyReady(running)
 	go a.callOnReady(running) // not waited for, so that the application cannot block the shutdown
 	signals := make(chan os.Signal, 2)
@@ -138,7 +138,7 @@ func (a *agent) run(ctx context.Context) error {
 			a.readTokens(false)
 		case <-a.node.Done():
 			return a.exitResult()
-		case <-ended:
+		case <-ended: // see --stop-on-stdin-eof
 			return nil
 		case <-ctx.Done():
 			return nil
@@ -184,6 +184,7 @@ func (a *agent) exitResult() error {
 
 // start starts the member and its HTTP API.
 func (a *agent) start(ctx context.Context) (err error) {
+	// Listen first, because the member advertises the bound address, and the port may be 0.
 	l, err := net.Listen("tcp", a.cfg.HTTPBind)
 	if err != nil {
 		return err
@@ -211,11 +212,17 @@ func (a *agent) start(ctx context.Context) (err error) {
 	a.cfg.Node.HTTPAddr = advertisedAddr(l.Addr(), a.cfg.Node.Advertise)
 	a.cfg.Node.Logger = logging.Slog(a.log)
 	a.cfg.Node.Version = cmp.Or(a.program.Version, "chainmail-"+Version)
-	a.cfg.Node.OnRemoved = func(context.Context) { a.stopHTTP() }
+	var isServing atomic.Bool
+	a.cfg.Node.OnRemoved = func(context.Context) {
+		// A member that restarts while it drains may leave before it serves. Then stop ends the servers.
+		if isServing.Load() {
+			a.stopHTTP()
+		}
+	}
+	// Note which limits Configure changes. Otherwise a reload would reset them to the file's values.
 	read := a.cfg.Node
 	if a.program.Configure != nil {
 		if err := a.program.Configure(&a.cfg.Node); err != nil {
-			l.Close()
 			return err
 		}
 	}
@@ -250,6 +257,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	})
 	a.http = a.newHTTPServer(a.api, callers)
 	a.serve(a.http, l)
+	isServing.Store(true)
 	a.warnUnusedGrants(grants)
 	if a.cfg.PlainTokens() {
 		a.log.Warn("tokens are sent without TLS: everybody who can read the traffic can use them", "http", a.cfg.HTTPBind)
@@ -296,6 +304,8 @@ func (a *agent) reload(ctx context.Context) {
 	if a.public != nil {
 		a.public.callers.setLimit(connections)
 	}
+	// These limits hold for the whole cluster. Setting them at every reload would undo what an
+	// operator has set with "cluster limits".
 	if next.Node.Transfer != a.cfg.Node.Transfer {
 		ctx, done := context.WithTimeout(ctx, headerTimeout)
 		defer done()

@@ -117,6 +117,26 @@ func TestSetupAddsRoutes(t *testing.T) {
 	}
 }
 
+// A member that restarts while it drains may finish leaving before its HTTP server has started.
+func TestRemovalDuringSetup(t *testing.T) {
+	var onRemoved func(context.Context)
+	program := Program{
+		Configure: func(c *chainmail.Config) error {
+			onRemoved = c.OnRemoved
+			return nil
+		},
+		Setup: func(ctx context.Context, _ *chainmail.Node, _ *http.ServeMux) error {
+			onRemoved(ctx)
+			return nil
+		},
+	}
+	var log bytes.Buffer
+	args := []string{"agent", "--dev", "--http-addr", "127.0.0.1:0", "--public-addr", "127.0.0.1:0", "--stop-on-stdin-eof"}
+	if got := newCLI("shop", program, strings.NewReader(""), io.Discard, &log).run(t.Context(), args); got != exitOK {
+		t.Errorf("got exit code %d, want 0:\n%s", got, &log)
+	}
+}
+
 func TestEventStreamOfApplicationEndsWithMember(t *testing.T) {
 	running, stop := context.WithCancel(t.Context())
 	routes := http.NewServeMux()
