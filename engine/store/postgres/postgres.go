@@ -73,6 +73,7 @@ func Open(ctx context.Context, cfg Config) (*Backend, error) {
 	}
 	dsn.RuntimeParams["application_name"] = "chainmail " + cfg.Owner.Member
 	s := &Backend{cfg: cfg, log: cfg.Logger.Named("store"), dsn: dsn, sql: newStatements(cfg.Schema), session: rand.Int64()}
+	// The advisory lock belongs to one connection, so there can be no second one for writes.
 	s.writer, s.readers = newPool(1), newPool(maxReaders)
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	err = s.do(ctx, s.writer, func(attempt context.Context, c *pgx.Conn) (err error) {
@@ -136,7 +137,7 @@ func (s *Backend) Truncate(ctx context.Context, from []byte) error {
 		return pgx.BeginFunc(ctx, c, func(tx pgx.Tx) error {
 			err := tx.QueryRow(ctx, s.sql.fence, s.session, s.applied.Load()).Scan(nil)
 			if errors.Is(err, pgx.ErrNoRows) { // the table may belong to a new incarnation by now
-				return store.ErrInUse
+				return errFenced
 			}
 			if err != nil {
 				return err
