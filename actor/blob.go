@@ -124,6 +124,7 @@ func (b *Blob) Truncate(size int64) error {
 				p.Put(name, nil)
 			}
 		}
+		// Otherwise the old bytes of the last block would come back when the Blob grows.
 		if in := int(size % blockSize); in > 0 {
 			name := indexName(uint64(size / blockSize))
 			if block, ok := p.Get(name); ok && len(block) > in {

@@ -128,8 +128,9 @@ func New(t TB, o Options) *Cluster {
 	if o.CrashAfterEachStep {
 		k := &crasher{c: c, lock: make(chan struct{}, 1), crashed: map[string]bool{}}
 		c.opts.Dependencies = append(slices.Clip(o.Dependencies), k)
+		// With fewer than three replicas, a key has no quorum without the memory of the killed member.
 		c.opts.Durable = o.Durable || min(o.Members, cmp.Or(o.Replicas, 3)) < 3
-		t.Cleanup(k.close)
+		t.Cleanup(k.close) // runs before c.close, so that no member is restarted after that
 	}
 	voters := map[string]string{}
 	for i := range min(o.Members, maxVoters) {

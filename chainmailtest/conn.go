@@ -222,7 +222,7 @@ func (l *pipe) write(b []byte) (n int, err error) {
 			l.mu.Unlock()
 			return n, os.ErrDeadlineExceeded
 		case l.size >= pipeBytes:
-			l.wait(l.writeDeadline)
+			l.wait(l.writeDeadline) // releases mu
 			continue
 		}
 		k := min(len(b), pipeBytes-l.size)

@@ -153,6 +153,7 @@ func (h *History[I, O]) Check() bool {
 		return true
 	}
 	if h.steps.Load() > maxSteps {
+		// Beyond maxSteps the model rejects every step, so this failure proves nothing.
 		h.t.Errorf("chainmailtest: no order of %d messages was found in %d steps; "+
 			"use fewer messages, more keys, or fewer unknown outcomes (%d)", len(ops), int64(maxSteps), countUnknown(ops))
 		return false
@@ -220,7 +221,7 @@ func describeFailure(m porcupine.Model, info porcupine.LinearizationInfo, ops []
 				longest = p
 			}
 		}
-		if len(longest) == len(parts[i]) {
+		if len(longest) == len(parts[i]) { // this key is linearizable
 			continue
 		}
 		used := map[int64]bool{}

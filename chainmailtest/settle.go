@@ -33,6 +33,7 @@ func (c *Cluster) Settle() {
 			if err := m.checkSettled(ctx, p); err != nil {
 				return err
 			}
+			// The leader is going to remove this member, unless a check holds that change back.
 			if c.opts.RemoveDownAfter > 0 && !m.isActive() && p.HeldBack.Check == "" && membership.In(p.Base, m.id) {
 				return fmt.Errorf("%s is down and still on the ring", m.id)
 			}
@@ -61,6 +62,7 @@ func (m *member) checkSettled(ctx context.Context, p *membership.Placement) erro
 	case m.node.Err() != nil: // for example, the cluster has refused its program
 		return fmt.Errorf("%s has ended: %w", m.id, m.node.Err())
 	case listed.Cause == admin.CauseDown && p.HeldBack.Check == "":
+		// It was removed while it was down, and the leader is going to put it back.
 		return fmt.Errorf("%s is not back on the ring", m.id)
 	case listed.Down || listed.Refilling || listed.Phase != membership.Serving:
 		return fmt.Errorf("%s is %s, down %t, refilling %t", m.id, listed.Phase, listed.Down, listed.Refilling)

@@ -82,6 +82,7 @@ func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[protocol.Key]str
 		isWorkflow := slices.ContainsFunc(c.opts.Types, func(t actor.Registered) bool {
 			return t.Name() == typ && actors.TypeOf(t).IsWorkflow()
 		})
+		// Only with Backup does a listing have the internal pages that are checked below.
 		for q, more := (admin.ListQuery{Type: typ, Limit: 1000, Backup: true}), true; more; {
 			page, err := n.List(ctx, q)
 			if err != nil {
@@ -90,6 +91,8 @@ func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[protocol.Key]str
 			for _, x := range page.Items {
 				for name, data := range x.Pages {
 					dueAt := due.WallIn(data).Time()
+					// The @active marker counts only for workflows. Other actors may have background
+					// work that never ends.
 					switch {
 					case name == protocol.ActivePage && isWorkflow, strings.HasPrefix(name, protocol.PendingPrefix),
 						name == protocol.DuePage && !dueAt.After(now):

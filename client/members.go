@@ -491,6 +491,7 @@ func (m *members) failed(to *membership.Member, err error, late bool) (r protoco
 	switch {
 	case errors.Is(err, transport.ErrUnreachable), errors.Is(err, transport.ErrWrongMember), errors.Is(err, transport.ErrClosed),
 		errors.Is(err, &transport.RemoteError{Code: transport.ClientEarly}):
+		// The member has not handled the request, so it is safe to try another one.
 		if !late {
 			m.avoid(to.ID)
 		}
@@ -510,6 +511,7 @@ func (m *members) failed(to *membership.Member, err error, late bool) (r protoco
 		if !late { // the connection was lost
 			m.avoid(to.ID)
 		}
+		// The request may have arrived, so only the caller can tell whether a retry is safe.
 		r.Code, r.Text = protocol.CodeUnknownOutcome, fmt.Sprintf("member %s has not answered: %v", to.ID, err)
 	}
 	return r, true

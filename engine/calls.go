@@ -29,7 +29,7 @@ func (e *Engine) Ask(ctx context.Context, q protocol.Request) (r protocol.Result
 
 // Exchange sends a message to its actor, waits for the answer and stores it in *r. It fails as Ask
 // does, and retains neither pointer. The argument first is the time of the first attempt with q's
-// idempotency key; see core.Call.First.
+// request ID; see core.Call.First.
 func (e *Engine) Exchange(ctx context.Context, q *protocol.Request, first time.Time, r *protocol.Result) error {
 	if e.ctx.Err() != nil {
 		return ErrClosed
@@ -42,12 +42,14 @@ func (e *Engine) Exchange(ctx context.Context, q *protocol.Request, first time.T
 		return nil
 	}
 	answer := w.calls.channel()
+	// Register the call before it is queued, because the core may answer at once.
 	id, n := w.calls.begin(openCall{answer: answer, until: deadline, key: q.Key, shard: shard, countsUntil: e.countsUntil(q)})
 	if id == 0 {
 		return ErrClosed
 	}
 	in.ID = id
 	if !w.in.offer(item{in: in, shards: 1 << shard}) {
+		// No core has seen the call, so none will answer it.
 		w.calls.take(id)
 		*r = e.full()
 		return nil
@@ -60,6 +62,7 @@ func (e *Engine) Exchange(ctx context.Context, q *protocol.Request, first time.T
 	select {
 	case *r = <-answer:
 	case <-ctx.Done():
+		// The channel is reused, so its one answer must be received. Engine.watch soon sends one.
 		w.calls.abandon(id, e.Now())
 		*r = <-answer
 	}

@@ -162,6 +162,7 @@ func Start(cfg Config) (*Engine, error) {
 	e.ctx, e.stop = context.WithCancel(context.Background())
 	e.cores = core.NewShards(cfg.Core, protocol.Shards, e.Now(), cfg.Store, cfg.Saved)
 	e.aggregator.Aggregator = core.NewAggregator(protocol.Shards)
+	// A shard belongs to one worker, so further workers would have nothing to step.
 	n := min(max(cmp.Or(cfg.Workers, workersFor(runtime.GOMAXPROCS(0))), 1), protocol.Shards)
 	for i := range n {
 		e.workers = append(e.workers, newWorker(e, i, n))
@@ -393,6 +394,7 @@ func (e *Engine) Copies(ctx context.Context, q protocol.CopyQuery) (out protocol
 			out.Next = x.Next
 			out.More = true
 		}
+		// And needs a real report to begin with, because the zero FillState would stay zero.
 		if first {
 			out.FillState = x.FillState
 			first = false
@@ -401,6 +403,7 @@ func (e *Engine) Copies(ctx context.Context, q protocol.CopyQuery) (out protocol
 	})
 	slices.SortFunc(out.Copies, func(a, b protocol.ListedCopy) int { return compare(a.Name, b.Name) })
 	if out.More {
+		// After out.Next, the names of some shard are missing. The next batch lists that part.
 		out.Copies = slices.DeleteFunc(out.Copies, func(x protocol.ListedCopy) bool { return compare(x.Name, out.Next) > 0 })
 	}
 	if len(out.Copies) > limit {
@@ -415,6 +418,7 @@ func (w *worker) carryOut(x core.Effect) {
 	switch x := x.(type) {
 	case *protocol.Execute:
 		if done := w.cfg.Runner.Run(x, w.executed); done != nil {
+			// The core cannot be stepped yet, because w.out still has effects of its last step.
 			w.local = append(w.local, done)
 		}
 	case *protocol.Committed:
@@ -446,12 +450,15 @@ func (w *worker) carryOut(x core.Effect) {
 	case *core.Persist:
 		w.durable.add(x)
 	case *core.Report:
+		// A report tells Raft what this member has stored, so it waits for the earlier writes.
 		if w.cfg.Core.Durable {
 			w.durable.add(x)
 		} else {
 			w.report(x)
 		}
 	case *core.Send:
+		// A promise or an acknowledgement must not leave before the disk has what it vouches for.
+		// A store in memory survives no crash, so there is nothing to wait for.
 		if w.cfg.Core.Durable && !core.Early(x) {
 			w.durable.add(x)
 		} else {

@@ -122,10 +122,12 @@ func (q *inbox) offer(it item) bool {
 	}
 	account := q.accounts[kind]
 	var has load
+	// Counting by sender costs time, so it is skipped while no sender can be at a limit.
 	if l.pulls > 0 || q.messages >= fewItems || account.Used() >= account.Share()/2 {
 		q.count()
 		has = q.from[sender]
 	}
+	// A sender may use only as much of the queue as is still free, so it cannot lock out others.
 	if has.messages >= maxQueue/q.workers-q.messages || l.pulls > 0 && has.pulls >= q.pulls {
 		return false
 	}

@@ -153,6 +153,7 @@ func (w *worker) finish() {
 			w.localDone++
 			w.step(bits.TrailingZeros64(core.ShardsOf(in, protocol.Shards)), in)
 		case w.localDone > 0:
+			// All local inputs are done, so their buffer can be reused.
 			w.local = w.local[:0]
 			w.localDone = 0
 		case w.transfers.turnBudget > 0:
@@ -160,8 +161,11 @@ func (w *worker) finish() {
 			// The effects of a transfer do not count. This is 0 again when they have been carried out.
 			w.effects = w.outDone - len(w.out)
 		case len(w.batch) > 0 && w.effects >= maxEffectsPerTurn && !w.alone:
+			// A long batch must not starve the transfers. An inline step leaves them to the loop.
 			w.beginTransfers()
 		case len(w.batch) > 0 && w.commits.isTooLarge(w.durable.size) && !w.alone:
+			// The rest of the batch could add records without bound. commit may block, so an inline
+			// step must not call it.
 			w.sends.flush(nothingFollows) // they need not wait for the disk
 			w.commit()
 		case len(w.batch) > 0:

@@ -126,18 +126,22 @@ func (w *worker) transfer() {
 	now := time.Now()
 	isThrottled := w.servesCalls()
 	if pause := t.throttle.until.Sub(now); isThrottled && pause > 0 {
+		// Transfers pause only in favor of calls. Without calls, they may use all the time.
 		t.timer.Reset(pause)
 		t.turnBudget = 0
 		return
 	}
 	next, shard := popShard(&t.batch)
 	if tick, ok := next.in.(*core.Tick); ok {
+		// The tick has waited in the queue, so it gets its time only now.
 		tick.Wall = w.Wall()
+		// nextTick queues no other tick until the last shard has had this one.
 		t.hasTick = next.shards != 0
 	}
 	c := w.cores[shard]
 	before := c.Cost()
 	w.step(shard, next.in)
+	// Each input costs at least 1, so that a turn of trivial inputs ends too.
 	cost := 1 + c.Cost() - before
 	if p := c.Placement(); isThrottled && p != nil {
 		percent := cmp.Or(p.CPUPercent, view.DefaultCPUPercent)

@@ -100,6 +100,7 @@ func Chain(previous, target []Member, down func(id string) bool) ([]Step, error)
 	}
 	late := live
 	if len(dead) == len(prev) {
+		// The ring would be empty if they all left before the joins.
 		dead, late = nil, dead
 	}
 	for _, m := range dead {

@@ -115,6 +115,7 @@ func (r *Ring) vnodes() (tokens []Token, owner []uint32) {
 // ordered by member id, so of two equal tokens the one with the smaller id comes first.
 func (r *Ring) arrange(tokens []Token, owner []uint32) {
 	bits := uint(1)
+	// The limit keeps the index at 4 MiB. A larger ring has more tokens in each bucket.
 	for 1<<bits < len(tokens) && bits < 20 {
 		bits++
 	}
@@ -133,6 +134,7 @@ func (r *Ring) arrange(tokens []Token, owner []uint32) {
 		r.tokens[*at], r.owner[*at] = t, owner[i]
 		*at++
 	}
+	// Tokens are out of order only within their buckets, so this insertion sort moves few of them.
 	for i := range r.tokens {
 		t, m := r.tokens[i], r.owner[i]
 		k := i

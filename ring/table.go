@@ -69,6 +69,7 @@ func (r *Ring) appendSet(dst []string, i, n int) []string {
 			again = again || x == m
 			represented = represented || r.zones[x] == r.zones[m]
 		}
+		// The remaining slots are needed for the zones that have no member in the set yet.
 		if again || represented && others == 0 {
 			continue
 		}

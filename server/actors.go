@@ -127,7 +127,7 @@ func actorsAskCmd(c *cli) *cobra.Command {
 	cmd := newCommand("ask TYPE KEY METHOD [JSON]", cobra.RangeArgs(3, 4), "Ask an actor")
 	cmd.ValidArgsFunction = c.complete(typeArg, otherArg, methodArg, messageArg)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var in any
+		var in any // stays nil without a message; a nil RawMessage would be sent as null
 		var message json.RawMessage
 		if len(args) == 4 {
 			message = json.RawMessage(args[3])

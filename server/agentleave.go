@@ -79,6 +79,7 @@ func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal, accept [
 		ctx, done = context.WithTimeoutCause(ctx, budget, fmt.Errorf("leave_timeout of %s has passed", budget))
 		defer done()
 	} else {
+		// Without a timeout, a departure that cannot finish would keep the process from stopping.
 		go func() { cancel(awaitStall(ctx, a.node)) }()
 	}
 	left := make(chan error, 1)
@@ -94,7 +95,7 @@ func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal, accept [
 			return err
 		case <-signals:
 			a.log.Warn("second signal: stopping immediately", "member", a.node.ID())
-			cancel(errors.New("second signal"))
+			cancel(errors.New("second signal")) // Leave then returns, and names what is not handed over
 		case <-a.sighup:
 			a.reload(ctx)
 			a.readTokens(true)

@@ -80,7 +80,7 @@ func (f *changeFlags) request() (admin.ChangeRequest, error) {
 		q.Replicas = append(q.Replicas, membership.Count{Type: typ, Replicas: n})
 	}
 	q.Members = slices.Clone(f.members)
-	slices.Sort(q.Members)
+	slices.Sort(q.Members) // targetChange compares it with a sorted list
 	switch {
 	case q.Members == nil && len(q.Add)+len(q.Remove)+len(q.Replicas) == 0:
 		return q, usage("say what changes: use --add, --remove, --replace, --members or --replicas")
@@ -122,6 +122,7 @@ func changeApplyCmd(c *cli) *cobra.Command {
 		if q.Members == nil {
 			return c.apply(cmd.Context(), q, !*detach)
 		}
+		// The context of ask is not used, because a change may take longer than the default --timeout.
 		ctx, done := c.withExplicitTimeout(cmd)
 		defer done()
 		return c.ask(ctx, func(_ context.Context, cl *api.Client) error {
@@ -370,9 +371,10 @@ func (c *cli) followChange(ctx context.Context, cl *api.Client, id string) (admi
 	last, tty := "", isTTY(c.stderr)
 	for {
 		p, err := c.pollChange(ctx, cl, id)
-		id = cmp.Or(id, p.ID)
+		id = cmp.Or(id, p.ID) // "" means the running change, which may be another one at the next poll
 		requested := p
 		if goal := p.Goal; err == nil && goal.Change != id {
+			// Another change has replaced the requested one, so show the progress of that.
 			p, err = c.pollChange(ctx, cl, goal.Change)
 			p.Goal = goal
 		}

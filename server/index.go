@@ -67,6 +67,7 @@ func indexFindCmd(c *cli) *cobra.Command {
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		q := url.Values{"value": args[2:], "count": {fmt.Sprint(*count)}, "backward": {fmt.Sprint(*backward)}}
 		for _, name := range []string{"from", "to"} {
+			// An empty value is a valid bound, so only Changed tells whether the flag was given.
 			if f := cmd.Flags().Lookup(name); f.Changed {
 				q.Set(name, f.Value.String())
 			}

@@ -38,6 +38,7 @@ func leaveCmd(c *cli) *cobra.Command {
 			}
 			ctx, done := c.afterConfirm(ctx)
 			defer done()
+			// Read this before the request, so that waitGone can tell it from earlier changes.
 			p, err := api.GetPlacement.Call(ctx, cl, nil)
 			if err != nil {
 				return err
@@ -95,7 +96,7 @@ func (c *cli) waitGone(ctx context.Context, cl *api.Client, d departure) error {
 		c.say("member %s is leaving; no other member has an HTTP API that could tell when it has left", d.member)
 		return nil
 	}
-	cl.SetEndpoints(others)
+	cl.SetEndpoints(others) // the member itself stops answering when it has left
 	err := poll(ctx, func() (bool, error) {
 		ctx, done := context.WithTimeout(ctx, c.timeout)
 		defer done()

@@ -183,6 +183,7 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
 	var p *api.Problem
 	switch {
 	case errors.Is(failed, api.ErrNoEndpoint):
+		// The address may be wrong, and this error has its own exit code and hint.
 		return failed
 	case errors.As(failed, &p):
 		return fail(exitGaveUp, "cluster status", "not ready after %s: %w", c.timeout, failed)

@@ -145,7 +145,7 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 			name = ""
 			n = ""
 		}
-		if name != "" {
+		if name != "" { // a step without moves still gets a row
 			fmt.Fprintf(w, "%s\t%s\t-\t-\t-\t-\t-\n", name, n)
 		}
 	}

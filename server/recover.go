@@ -103,7 +103,7 @@ func recoveryTable(w io.Writer, p admin.RecoveryPlan, now time.Time) {
 	fmt.Fprintf(w, "TYPES\tREPLICAS\tGO ON\tWAIT FOR LOST MEMBERS\tOF THESE WITHOUT ANY COPY\n")
 	for _, x := range usedTypes(p.Loss) {
 		name, rest, wait := cmp.Or(x.Type, "all others"), -1, -1
-		if x.Keys >= 0 {
+		if x.Keys >= 0 { // -1 means unknown, and formatFraction omits it
 			wait = x.KeysEmpty + x.KeysBehind
 			rest = x.Keys - wait
 		}

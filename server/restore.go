@@ -127,6 +127,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		}
 		to := protocol.PinnedTo(protocol.Key{Type: k.Type, Name: k.Key})
 		if p.Count(k.Type) == membership.Pinned && !p.Places(to) {
+			// No other member can store this key. The rest is restored, and the command fails afterwards.
 			missing[to] = true
 			return false
 		}
@@ -138,6 +139,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	}
 	var unknown []string
 	for _, t := range x.Types {
+		// No program registers the type of outcome records.
 		if len(p.Knowing(t.Type, "")) == 0 && t.Type != admin.OutcomeRecords {
 			unknown = append(unknown, t.Type)
 		}
@@ -151,6 +153,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		return restored{}, usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
 	r := restorer{cli: c, client: cl, options: o, done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing))}}
+	// restoreAll resumes what it pauses, so it must not touch a pause that was there before.
 	needsPause := len(args) < 3 && !p.Delivery.Paused && !o.DryRun
 	if err := r.restoreAll(ctx, x, want, needsPause); err != nil {
 		return restored{}, err
@@ -237,6 +240,7 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 	if err == nil {
 		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type != admin.OutcomeRecords && want(k) })
 	}
+	// After an error, messages stay paused, because some keys are not restored yet.
 	if err == nil && pause {
 		err = control(api.ResumeMessages)
 	}

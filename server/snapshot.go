@@ -189,6 +189,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 		return fail(exitNoLeader, "set --http-addr to members of the cluster",
 			"nothing was saved, because the asked member knows no cluster")
 	}
+	// The placement does not list the type of outcome records, so it is left out and added again.
 	types, err := clusterTypes(p.Replicas, slices.DeleteFunc(slices.Clone(only), isRecordType)...)
 	if err != nil {
 		return err
@@ -278,6 +279,7 @@ func (s *saver) saveKeys(ctx context.Context, f io.Writer, head snapshot.Head) (
 		case !page.More:
 			return w.Close()
 		case snapshot.PositionAt(page.Next).Compare(snapshot.PositionAt(q.From)) <= 0:
+			// The loop would ask for the same page forever.
 			return fail(exitFailed, "cluster members", "a member's page does not advance beyond token %016x",
 				q.From.Token)
 		}

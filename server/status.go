@@ -26,6 +26,7 @@ func statusCmd(c *cli) *cobra.Command {
 	cmd := newCommand("status", cobra.NoArgs, "Show whether the cluster is healthy")
 	wait := cmd.Flags().Bool("wait-ready", false,
 		"wait until the asked member serves and has filled everything that it lost, and the members agree on owners")
+	// withClient applies the timeout before it calls its function, so the default is changed here.
 	cmd.PreRun = func(*cobra.Command, []string) {
 		if *wait {
 			c.defaultTimeout(cmd, readyTimeout)
@@ -149,6 +150,7 @@ func limitsCmd(c *cli) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		// SetLimits replaces both limits, so the one without a flag has to keep its current value.
 		l := s.Limits
 		if cmd.Flags().Changed("rate") {
 			l.Rate, err = config.ParseSize(*rate)
@@ -205,7 +207,7 @@ func eventsCmd(c *cli) *cobra.Command {
 				}
 				fmt.Fprintf(c.stdout, "%s  %s\n", e.At.Format(time.RFC3339), oneLine(e.Text))
 			}
-			if ctx.Err() != nil {
+			if ctx.Err() != nil { // a signal is the normal end of --follow
 				return nil
 			}
 			return lines.Err()

@@ -70,6 +70,7 @@ func (t *targetChange) advance(ctx context.Context) (isDone bool, err error) {
 	isReached := rest.IsEmpty() && p.Running == nil && !slices.ContainsFunc(p.Members, p.IsHandingOver)
 	switch {
 	case t.isShrinkOnly && len(others) == 0:
+		// This comes first, because --if-shrinking must not submit a change that only adds members.
 		t.cli.say("only the named members hold keys; all others may be stopped")
 		return true, nil
 	case isReached && !t.isShrinkOnly:
@@ -77,6 +78,7 @@ func (t *targetChange) advance(ctx context.Context) (isDone bool, err error) {
 	case rest.IsEmpty() && p.Running == nil:
 		t.sayWaiting("members to hand over their last copies: %s; see cluster status", plural.List(others, ", "))
 	case rest.IsEmpty():
+		// The running change already leads to the named members, perhaps from an earlier run.
 		return t.await(ctx, p.Changes()[0])
 	case isUndone:
 		return false, fail(exitFailed, "cluster change list",
@@ -86,8 +88,10 @@ func (t *targetChange) advance(ctx context.Context) (isDone bool, err error) {
 	case t.isRecorded && p.HeldBack.Check != "":
 		t.sayWaiting("the leader: %s; see cluster status", p.HeldBack)
 	case t.isRecorded:
+		// Submitting the request again could undo an operator's abort.
 		t.sayWaiting("the leader to continue the change; see cluster change status")
 	case isMemberChangeRunning(&p) && !t.request.Retarget:
+		// A script cannot foresee such a change, so wait instead of failing with a conflict.
 		t.sayWaiting("change %s of member %s (%s); --retarget would replace it", p.Running.ID, p.Running.By, p.Running.Why)
 	default:
 		return t.submit(ctx, &p)

@@ -41,6 +41,7 @@ func upgradeFinalizeCmd(c *cli) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		// Otherwise the request changes nothing or is refused, so there is nothing to confirm.
 		if u.Newest > u.Version && len(u.Prevents) == 0 {
 			what := fmt.Sprintf("Raises the cluster from version %d to %d: no older program can be started again", u.Version, u.Newest)
 			if err := c.confirm(what, strconv.Itoa(u.Newest)); err != nil {

@@ -302,10 +302,12 @@ func (p *partition) dropSegments() (next int64) {
 		}
 		switch {
 		case !exists || next == 0 || next <= now && p.isNeeded(s):
+			// Waiting for a subscriber needs no reminder, because its reply or removal calls maintain.
 			return 0
 		case next > now:
 			return next
 		case p.turn.OutboxIsFull():
+			// Post ignores the limit of the outbox, and many segments may be due at once.
 			return after(now, time.Second)
 		}
 		p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.First()), Method: dropMethod})
@@ -394,6 +396,7 @@ func (p *partition) read(q readRequest) (c chunk, _ error) {
 		}
 	}
 	if q.Backward {
+		// Readers expect the oldest batch first in both directions.
 		slices.Reverse(c.Batches)
 	}
 	return c, nil

@@ -166,11 +166,13 @@ func (r reader[T]) forward(ctx context.Context, from Offsets) iter.Seq2[Event[T]
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		ctx, stop := context.WithCancel(ctx)
+		// This runs before wg.Wait, which would otherwise wait for goroutines that nothing ends.
 		defer stop()
 		if err != nil {
 			yield(Event[T]{}, err)
 			return
 		}
+		// The channel has no buffer, so a slow consumer holds at most one waiting read per partition.
 		fetched := make(chan iter.Seq2[Event[T], error])
 		for n, offset := range from {
 			wg.Go(func() { r.follow(ctx, n, offset, fetched) })
@@ -226,6 +228,7 @@ func (r reader[T]) backward(ctx context.Context, before Offsets) iter.Seq2[Event
 		before, err := r.start(ctx, before, Info.End)
 		cursors := make([]backwardCursor[T], r.Partitions)
 		for n := range cursors {
+			// A partition that the offsets do not name gets 0, and so yields nothing.
 			cursors[n].before = before[n]
 		}
 		for err == nil {

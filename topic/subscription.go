@@ -86,6 +86,7 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 		return nil, protocol.Errorf(protocol.AppInvalid, "only topic %s calls this method; publish an event to it", t.Name())
 	}
 	batches, err := t.d.fetch(partition, readRequest{Offset: next}, func(c calls.Call) ([]byte, error) {
+		// The internal method bypasses the interceptors, which could refuse this read.
 		c.Method, c.Shown = ownReadMethod, c.Method
 		r, err := calls.Of(turn.Node()).Do(ctx, c)
 		return r.Body, err
@@ -105,6 +106,7 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 			return nil, protocol.Errorf(protocol.AppInvalid, "offset %d: %v", e.Offset, err)
 		}
 		next++
+		// The subscriber's other messages wait for this turn. The partition delivers the rest again.
 		if turn.ShouldEnd() || time.Since(began) > maxDeliveryTime {
 			break
 		}
@@ -214,6 +216,7 @@ func (d *definition) defineSubscriptions(typ *actor.Type[state]) {
 			if err := f(p, q); err != nil {
 				return actor.None{}, err
 			}
+			// A subscriber that has moved may no longer need the oldest segments.
 			return actor.None{}, p.maintain()
 		})
 	}
@@ -225,6 +228,7 @@ func (d *definition) defineSubscriptions(typ *actor.Type[state]) {
 			return actor.None{}, err
 		}
 		s.Subscribers.Delete(x.name())
+		// The subscriber may have been the last one to need the oldest segments.
 		return actor.None{}, p.maintain()
 	})
 	d.internal(handledMethod, onCurrent((*partition).onHandled))
@@ -319,6 +323,7 @@ func (p *partition) onHandled(s subscription, answer []byte) {
 	if m.CauseCode == 0 {
 		in := binenc.NewReader(answer)
 		s = subscription{Subscriber: s.Subscriber, Offset: min(in.Number(), p.Head.Next), Count: s.Count, SuspectsEnd: s.SuspectsEnd}
+		// Deliveries stay at one event until they have passed those that may have killed a process.
 		if s.Offset >= s.SuspectsEnd {
 			s.Count = min(2*s.Count, maxDeliveryEvents)
 		}
@@ -330,6 +335,7 @@ func (p *partition) onHandled(s subscription, answer []byte) {
 		s.SuspectsEnd = min(s.Offset+s.Count, p.Head.Next)
 	}
 	s.Error = m.Cause[:min(len(m.Cause), maxErrorBytes)]
+	// The whole delivery was undone. Single events let those before the failing one take effect.
 	if s.Count > 1 {
 		s.Count = 1
 		p.notify(s)

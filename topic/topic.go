@@ -94,6 +94,7 @@ func New[T any](name string, o Options) *Topic[T] {
 	d := t.d
 	d.publish = d.typ.Define(&host.Method{Name: "publish", Message: reflect.TypeFor[[]Record[T]](), Answer: reflect.TypeFor[uint64](),
 		Handle: func(ctx context.Context, s any, body []byte) ([]byte, error) {
+			// This comes first, because decoding can take a thousand times the memory of the batch.
 			if err := checkBatch(body, maxRecordsIn(body)); err != nil {
 				return nil, err
 			}
@@ -102,6 +103,7 @@ func New[T any](name string, o Options) *Topic[T] {
 				return nil, protocol.Errorf(protocol.AppBadBody, "topic %s: %v", name, err)
 			}
 			p, err := d.partition(ctx, s.(*state))
+			// The events of a key would lose their order if one of them went to another partition.
 			for i := 0; i < len(records) && err == nil; i++ {
 				err = p.checkKey(records[i].Key)
 			}
@@ -217,6 +219,7 @@ func (t *Topic[T]) publishBatch(ctx context.Context, a actor.Asker, records []Re
 	}
 	bodies := make([][]byte, d.Partitions)
 	var err error
+	// All parts are checked before any is sent, so that an invalid one leaves nothing published.
 	for n, part := range parts {
 		bodies[n], err = d.typ.Encode(&part)
 		if err = cmp.Or(err, checkBatch(bodies[n], len(part))); err != nil {
@@ -232,6 +235,8 @@ func (t *Topic[T]) publishBatch(ctx context.Context, a actor.Asker, records []Re
 		c.Apply(opts)
 		c.IsRepeatOnly = decodeErr != nil
 		err := d.append(ctx, a, c)
+		// This includes success. The error of another partition must then not claim that nothing
+		// changed.
 		if !rpc.ClassOf(err).NoEffect() {
 			isPartial.Store(true)
 		}

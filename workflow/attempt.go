@@ -112,12 +112,15 @@ func (t *turn) endAttempt(a *attempt) *fault {
 		}
 		return nil
 	case s.IsCanceled:
+		// This comes after success, because a step that has taken effect must be recorded as that.
 		t.endStep(a.name, s, ownFailure(codeCanceled))
 		return nil
 	}
 	s.Failures++
 	switch mayRetry := a.retry.allows(s.Failures); {
 	case a.result.Code == protocol.AppPanic:
+		// A panic is a mistake in the program. The step stays open, so that a corrected one can retry
+		// it.
 		s.Status = Waiting
 		t.releaseSlot(&s)
 		t.putStep(a.name, s)
@@ -126,6 +129,7 @@ func (t *turn) endAttempt(a *attempt) *fault {
 		}
 		return faultf("%s", a.result.Error)
 	case a.result.Code < protocol.AppListed && mayRetry:
+		// An error in Options.Errors is an answer, so it is not retried.
 		t.retryLater(a.name, s, a.result, a.retry.pause(s.Failures))
 		t.host.Count(eventStepRetried)
 	default:

@@ -86,6 +86,7 @@ func (c checksums) addValue(path string, v reflect.Value, enclosing map[reflect.
 	case kind == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8:
 		c.add(path, v.Bytes())
 	case kind == reflect.Slice || kind == reflect.Array:
+		// All elements share one path, so without the length [[1], [2]] would equal [[1, 2]].
 		c.add(path, strconv.AppendInt(nil, int64(v.Len()), 10))
 		for i := range v.Len() {
 			c.addValue(path, v.Index(i), enclosing)
@@ -123,6 +124,7 @@ func (c checksums) addStruct(path string, v reflect.Value, enclosing map[reflect
 			hasHiddenData = true
 		}
 	}
+	// The encoding changes when a field is added, so it counts only if the fields are not enough.
 	if !hasHiddenData || !v.CanInterface() {
 		return
 	}

@@ -369,6 +369,7 @@ func (t *turn) reopenFailedSteps(cause string) *fault {
 			t.reopenStep(name)
 		}
 	}
+	// No step can be a fallback for the last failure, so the retry needs no operator.
 	if lastFailed == 0 || lastFailed > lastBegun {
 		return faultf("the run is part of a compensation, and is retried after: %s", cause)
 	}

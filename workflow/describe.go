@@ -155,6 +155,7 @@ func (d *definition) describe(s *state, id string, now time.Time) History {
 			Error: x.Result.Error}
 		order[name] = x.Number
 		if info.IsCompensation {
+			// Compensations run after all steps, and in reverse order.
 			order[name] = math.MaxUint64 - x.Number
 		} else if !x.IsHidden { // only a replay would know the type of the result
 			info.Result = show(reflect.TypeFor[any](), x.Result.Value)
@@ -165,6 +166,7 @@ func (d *definition) describe(s *state, id string, now time.Time) History {
 	for key, signal := range s.Signals.All() {
 		name, _ := splitSignalKey(key)
 		info := SignalInfo{Name: name}
+		// This program may no longer have the signal, and then does not know its type.
 		if m := d.signals[name]; m != nil {
 			info.Value = show(m.send.Message, signal.Value)
 		}

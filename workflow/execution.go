@@ -91,8 +91,10 @@ func (d *definition) execute(ctx context.Context) error {
 			x.setReplay(nil)
 			syncx.Sleep(ctx, commitPause)
 		case x.replay != nil && x.replay.fault() == nil:
+			// A retry would fail again. The next round pauses the run, and stores no new step.
 			x.replay.abort(faultf("the history cannot be stored: %v", err))
 		default:
+			// No replay is left to abort. The host restarts the execution with backoff.
 			return err
 		}
 	}
@@ -120,6 +122,8 @@ func (x *execution) commit() (*round, error) {
 
 // advance stores what has happened since the last round, and decides what happens next.
 func (x *execution) advance(t *turn, next *round) {
+	// A run that is Running although no turn has woken it has been through a crash or a move. Crashes
+	// that a test causes on purpose do not count.
 	if !x.hasBegun && !t.isWoken && t.Run.Status == Running && x.observer == nil {
 		t.noteInterruption(t.now, t.host.Process())
 	}
@@ -134,6 +138,7 @@ func (x *execution) advance(t *turn, next *round) {
 	// The counts may match by chance if a commit with an unknown outcome has begun a compensation.
 	if t.Run.RunningSteps > len(x.running) || t.Run.HasOutcome && t.Run.RunningSteps == 1 {
 		for name, s := range t.openSteps {
+			// No result will come for this step, so it would stay Running for ever.
 			if s.Status == Running && x.running[name] == nil {
 				t.onAttemptLost(name, s)
 			}
@@ -143,6 +148,7 @@ func (x *execution) advance(t *turn, next *round) {
 	if t.Origin.Deadline != 0 && t.now >= t.Origin.Deadline && !t.isEnding() {
 		t.cancel(codeDeadline)
 	}
+	// After an abort, a branch may still be running and using the fields of the replay.
 	if x.replay.isCurrent(t) && x.replay.ctx.Err() == nil {
 		if f := x.replay.advance(t, next); f != nil {
 			t.pause(f)
@@ -263,10 +269,12 @@ func (x *execution) start(a *attempt) {
 func (x *execution) collect(last *round) {
 	var poll <-chan time.Time
 	if last.mustPoll {
+		// Changed does not fire when the outbox gets room.
 		poll = time.After(commitPause)
 	}
 	ctx := x.ctx
 	if x.replay != nil {
+		// An abort of the replay must end the wait too, so that the next round can pause the run.
 		ctx = x.replay.ctx
 	}
 	if x.replay == nil || !x.replay.canRun() {
@@ -278,6 +286,7 @@ func (x *execution) collect(last *round) {
 		case <-ctx.Done():
 		}
 	}
+	// The other results that are ready share the next commit.
 	for {
 		select {
 		case a := <-x.results:

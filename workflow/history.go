@@ -73,8 +73,10 @@ func (t *turn) endStep(name string, s step, r result) step {
 	switch {
 	case r.Code == 0:
 		s.Status = Succeeded
+		// The run makes progress, so the backoff of its pauses starts anew.
 		t.Run.Pauses = 0
 	case s.IsCanceled && isCompensation(name) && t.Run.Status != Terminated:
+		// Apart from Terminate, only Skip cancels a compensation.
 		s.Status = Skipped
 		r.Error = cmp.Or(s.Result.Error, r.Error) // the operator needs to know why it has failed
 	case r.is(codeCanceled) || r.is(codeDeadline):
@@ -96,6 +98,7 @@ func (t *turn) endStep(name string, s step, r result) step {
 	s.IsCanceled = false
 	t.putStep(name, s)
 	t.updateCompensation(name, &s)
+	// Only interruptions without progress count towards maxInterruptions.
 	t.Run.Restarts = ""
 	// Do not replay a canceled run after an error. The function might ignore it, and report success.
 	if r.Code != 0 && t.isCanceled() && !t.Run.HasOutcome {
@@ -123,18 +126,22 @@ func (t *turn) interruptSteps(match func(name string) bool) {
 			tags[s.Tag] = true
 		}
 		if s.Kind == KindChild && !wasCanceled {
+			// A child that has started is not stopped by withdrawing its start message.
 			t.host.Post(s.childRequest())
 		}
 		switch {
 		case s.isMessage() && !t.host.Knows(s.Type): // no reply will come
 			t.endStep(name, s, result{Error: "no member has the type " + s.Type + " any more", Code: protocol.AppUnknown})
 		case wasCanceled:
+			// It was told to stop before, and its cancelTimeout must not start again.
 		case s.isMessage():
+			// The message may have run already. Only the reply tells, so the step stays open.
 			t.putStep(name, s)
 		case s.Status == Running: // the execution cancels its context
 			s.Due = t.remind(stepReminder+name, cancelTimeout)
 			t.putStep(name, s)
 		default:
+			// No attempt or message is under way, so there is no outcome to wait for.
 			t.endStep(name, s, canceled)
 		}
 	}

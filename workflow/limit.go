@@ -77,6 +77,7 @@ func NewLimit(name string, slots int) *Limit {
 			if err := f(host.Current(ctx), state.(*semaphore)); err != nil {
 				return err
 			}
+			// Each of these methods may have added a waiter or freed a slot.
 			return l.grant(ctx, state.(*semaphore))
 		})
 	}
@@ -90,6 +91,7 @@ func NewLimit(name string, slots int) *Limit {
 			if !t.Knows(holder.Type) { // the program has dropped its workflow, so it cannot release the slot
 				s.Holders.Delete(id)
 			} else if !t.OutboxIsFull() {
+				// A run that was lost or restored answers the repeated grant with a release.
 				postGrant(t, holder)
 			}
 		}

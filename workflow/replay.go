@@ -188,10 +188,12 @@ func (x *replay) advance(t *turn, next *round) *fault {
 		s, exists := t.Steps.Get(r.name)
 		switch {
 		case exists:
+			// A step that has begun continues. The cases below only keep new ones from beginning.
 		case t.isCanceled():
 			t.setOutcome(ownFailure(t.Run.CancelCode))
 			return nil
 		case r.step.isMessage() && t.host.OutboxIsFull():
+			// The messages of steps are exempt from the limit of the outbox, so this is their backpressure.
 			next.mustPoll = true
 			continue
 		case !t.mayBegin(r, t.host.StateLimit()):
@@ -204,11 +206,14 @@ func (x *replay) advance(t *turn, next *round) *fault {
 		mayFreeSpace = mayFreeSpace || !r.step.isWait()
 	}
 	t.Run.IsFull = deferred != nil
+	// A step that could not begin is not in the history. If Passed were above it, a later replay
+	// would take it for one that a new program has added.
 	if deferred == nil && !next.mustPoll {
 		t.Run.Passed = x.position() + 1
 	}
 	switch {
 	case x.canRun() || t.Run.RunningSteps > 0 || next.mustPoll:
+		// The function can continue without a message, so keeping the replay saves starting another.
 		next.replay = x
 	case t.Run.IsFull && !mayFreeSpace: // otherwise a step will end, and release what it has reserved
 		return historyIsFull(stepLabel(deferred.name))
@@ -379,6 +384,7 @@ func (x *replay) lookUp(r *request) step {
 	s, isRecorded := x.history[r.name]
 	want := r.step
 	if want.Kind == KindChild && want.Key == "" {
+		// The history has the generated ID, so the comparison below needs it too.
 		want.Key = childID(x.host.Key(), x.run.Nonce, s.Number)
 	}
 	switch {
@@ -399,6 +405,7 @@ func (x *replay) lookUp(r *request) step {
 		x.pause("step %q was sent to %s of %s, and is now for %s of %s; choose the receiver in a Step, or test Version",
 			r.name, s.Method, s.target(), want.Method, want.target())
 	case s.Checksums != want.Checksums:
+		// A new program may add and remove fields, so only those that both sides have must match.
 		if field := r.checksums.changedField(s.Checksums); field != "" {
 			x.pause("step %q was sent with another value of %s; compute it in a Step, "+
 				"sort the keys of a map, or test Version", r.name, field)

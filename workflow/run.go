@@ -99,16 +99,20 @@ func (t *turn) start(input string) error {
 		if err := t.checkStarter(); err != nil {
 			return err
 		}
+		// ContinueAsNew replaces Input, and a repeated start must still match.
 		if !t.def.isSameInput(cmp.Or(t.FirstInput, t.Input), input) {
 			return ErrConflict
 		}
+		// Once anybody else has started the run too, it must outlive its last parent.
 		t.Origin.IsChild = t.Origin.IsChild && isFromParent
 	case t.Run.Status.HasEnded():
+		// It was canceled or terminated while it was Pending, and a late start must not undo that.
 		return fmt.Errorf("%w as %s before its start", ErrEnded, t.Run.Status)
 	case len(input)+stepOverhead > min(t.host.StateLimit(), t.freeBytes()):
 		return protocol.Errorf(protocol.AppInvalid, "an input of %d bytes leaves no room for a step; raise limits.max_message", len(input))
 	default:
 		if t.Run.Status == Pending {
+			// The early signal has set an expiry, which would delete the running run.
 			t.host.ExpireAt(time.Time{})
 		}
 		t.Metadata = calls.MetadataOf(t.ctx, calls.ReceivedMetadata)

@@ -77,6 +77,7 @@ func (x *replay) awaitFirst(name string, kind Kind, cases []Case) (int, error) {
 		x.pause("step %q has no case, and would never end", name)
 	}
 	r := &request{name: name, step: step{Kind: kind}}
+	// The history does not record an index, so that a new program may add and reorder cases.
 	indexes := map[string]int{} // by step.Case
 	var signals []string
 	for i := range cases {
@@ -120,6 +121,7 @@ func (x *replay) awaitFirst(name string, kind Kind, cases []Case) (int, error) {
 func (t *turn) advanceWait(r *request, s step) step {
 	before := s
 	s.Signals = r.step.Signals // a new program may have added one
+	// Sequence numbers order all events of the run, so the lowest one became ready first.
 	first := uint64(math.MaxUint64)
 	consider := func(which string, number uint64) {
 		if number < first {
@@ -137,9 +139,11 @@ func (t *turn) advanceWait(r *request, s step) step {
 	}
 	switch {
 	case r.delay == 0:
+		// The step has no timer.
 	case s.DueNumber != 0:
 		consider(timerCase, s.DueNumber)
 	case r.delay < 0 && s.Due == 0:
+		// The timer is over at once, but any other case that is ready wins.
 		consider(timerCase, math.MaxUint64-1)
 	case s.Due == 0 && s.Case == "":
 		s.Due = t.remind(stepReminder+r.name, r.delay)
@@ -153,6 +157,7 @@ func (t *turn) advanceWait(r *request, s step) step {
 	case s.Case == timerCase && s.Kind == KindAwait:
 		return t.endStep(r.name, s, ownFailure(codeTimeout))
 	case strings.HasPrefix(s.Case, "@"):
+		// A timer or a future has won, so there is no signal to take.
 		return t.endStep(r.name, s, result{})
 	}
 	return t.takeSignal(r.name, s)
@@ -183,12 +188,15 @@ func (t *turn) takeLateSignal(replayed map[string]bool) bool {
 		last = max(last, a.Number)
 	}
 	for name, s := range t.Steps.All() {
+		// Whatever the run has done after a timeout may depend on it, so it can then not be reversed.
 		if !hasTimedOut(s) || s.EndNumber < last || !replayed[name] {
 			continue
 		}
+		// No signal has come, or this program no longer has it.
 		if signal, _ := t.oldestSignal(s.Signals); t.def.signals[signal] == nil {
 			continue
 		}
+		// The later steps are only polls. With the signal, the function may take other ones.
 		for laterName, later := range t.Steps.All() {
 			if later.Number > s.EndNumber {
 				t.deleteStep(laterName)

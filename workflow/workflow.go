@@ -119,6 +119,7 @@ func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o
 		return actor.Handle(typ, method, func(ctx context.Context, s *state, _ actor.None) (Info, error) {
 			return d.control(ctx, s, func(t *turn) error {
 				err := t.checkExists()
+				// A run that has ended keeps its outcome, so a late or repeated request does no harm.
 				if err == nil && !t.Run.Status.HasEnded() {
 					f(t)
 				}
@@ -151,6 +152,7 @@ func newDefinition(typ *actor.Type[state], o Options) *definition {
 	case min(o.Retention, o.Timeout) < 0 || o.Version < 0:
 		d.typ.Fail("Retention is %s, Timeout %s, and Version %d; none may be negative", o.Retention, o.Timeout, o.Version)
 	case len(o.Errors) > 0 && slices.Max(slices.Collect(maps.Keys(o.Errors))) >= codeCanceled:
+		// The higher codes are those of this package's own errors.
 		d.typ.Fail("the codes of Errors must be below %d", codeCanceled)
 	}
 	d.Retention = cmp.Or(o.Retention, defaultRetention)

@@ -121,10 +121,12 @@ func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 	if err != nil {
 		return next, err
 	}
+	// The caller's value counts too, because this member may not have the workflow.
 	j.StartsRun = j.StartsRun || t.StartsRun(j.Type, j.Method)
 	if j.StartsRun && j.Method != host.StartMethod {
 		return next, fmt.Errorf("%w: the method %s starts no run; remove starts_run", rpc.ErrRejected, j.Method)
 	}
+	// An invalid message is refused now. Otherwise each tick would fail, and no caller would know.
 	c, err := j.call(t.Now())
 	if err == nil {
 		c.IsExternal = t.IsExternal()
@@ -138,6 +140,7 @@ func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 	}
 	s.Body = j.Body
 	s.Job = j
+	// Watches and listings show s.Job, and the body may have fields that JSON hides.
 	s.Job.Body = nil
 	s.IsExternal = t.IsExternal()
 	return host.NextTick(j.Expression, j.Zone, t.Now())

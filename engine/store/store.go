@@ -110,6 +110,7 @@ func (s *Store) Begin(ctx context.Context, puts []protocol.Put, placement *proto
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.batch.reset()
+	// s.totals would lack the earlier writes that are not durable yet.
 	totals := s.begun.clone()
 	var lastSeq [protocol.Shards]uint64
 	for i := range puts {
@@ -134,8 +135,10 @@ func (s *Store) Begin(ctx context.Context, puts []protocol.Put, placement *proto
 		if err := awaitSync(); err != nil {
 			return s.explain("write", err)
 		}
+		// These are published only after the sync, because a core may evict what Written covers.
 		s.totals.Store(totals)
 		for shard, seq := range lastSeq {
+			// A shard without a numbered put in this write keeps its number.
 			if seq != 0 {
 				s.written[shard].Store(seq)
 			}

@@ -94,6 +94,8 @@ func parse(dst []protocol.Message, src []byte, now protocol.Time, only protocol.
 		if c.err != nil {
 			break
 		}
+		// Every version knows the kinds that may share a frame. So any other kind is corruption here,
+		// and not a sign of a newer sender.
 		if c.several && !Together(protocol.Kind(k)) {
 			c.fail(ErrCorrupt)
 			break
@@ -106,12 +108,14 @@ func parse(dst []protocol.Message, src []byte, now protocol.Time, only protocol.
 			return dst, fmt.Errorf("got %d messages of kind %d, want one of kind %d: %w", n, k, only, ErrCorrupt)
 		}
 		head.Body = bodies[k]()
+		// Bulk messages have many small values, which share blocks of memory to save allocations.
 		c.cut = LaneOf(protocol.Kind(k)) == Bulk
 		c.body(head.Body)
 		head.Shard = shard
 		out = append(out, head)
 	}
 	if err := c.end(); err != nil {
+		// The spare capacity of dst must not keep the discarded messages alive.
 		clear(out[len(dst):])
 		return dst, fmt.Errorf("parse %d messages, the last of kind %d, %d bytes: %w", n, k, len(src), err)
 	}
@@ -262,6 +266,7 @@ func (c *coder) ask(b *protocol.Ask) {
 	ttl := uint64(b.TTL)
 	c.uv(&ttl)
 	if c.dec {
+		// Encoding must not write to the message, because other goroutines may be reading it.
 		b.TTL = time.Duration(ttl)
 	}
 	list(c, &b.Path, 2, protocol.MaxPath, c.key)
@@ -270,6 +275,7 @@ func (c *coder) ask(b *protocol.Ask) {
 	c.flag(&b.IsFromActor)
 	c.str(&b.Metadata, protocol.MaxMetadataBytes)
 	c.str(&b.IdempotencyKey, maxName)
+	// These fields matter only with an idempotency key, so other calls save their bytes.
 	if b.IdempotencyKey != "" {
 		c.u64(&b.MessageType)
 		c.flag(&b.IsRepeatOnly)
@@ -336,6 +342,7 @@ func (c *coder) bulk(b protocol.Body) {
 		delay := uint64(b.Delay)
 		c.uv(&delay)
 		if c.dec {
+			// Encoding must not write to the message, because other goroutines may be reading it.
 			b.Delay = protocol.Time(delay)
 		}
 	default:

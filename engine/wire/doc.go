@@ -26,7 +26,7 @@
 //	         [epoch promised], [list of pages]
 //	         flags: 1 the promise is the stamp's epoch, 2 no stamp, 4 pages follow,
 //	         8 epoch is abbreviated
-//	digest = last token (8), sum (8)
+//	digest = first token (8), last token (8), sum (16)
 //	result = code (1), app code (2), string text, bytes body, stamp, word owner, uv version,
 //	         bool has side effects
 //

@@ -77,6 +77,7 @@ func (c *coder) writePage(p *protocol.Page, around *protocol.Stamp, like *protoc
 func (c *coder) readPage(p *protocol.Page, around *protocol.Stamp, like *protocol.Page) {
 	f := c.readByte()
 	alike := f&pageLike != 0
+	// like is the page that this one is prefix-compressed against, so it must exist.
 	if f > pageBits || alike && like == nil {
 		c.fail(ErrCorrupt)
 		return
@@ -289,6 +290,7 @@ func (c *coder) entry(e *protocol.SentCopy, last *before) {
 	c.u8(&f)
 	first := &e.Meta.Stamp.Epoch
 	if f&entryNoStamp != 0 {
+		// A key that was never written has only a promise, which takes the place of the stamp's epoch.
 		first = &e.Meta.Promised
 	}
 	if f&entrySame != 0 {
@@ -305,6 +307,7 @@ func (c *coder) entry(e *protocol.SentCopy, last *before) {
 		c.uv(&e.Meta.Stamp.Seq)
 	}
 	switch {
+	// The promise is encoded only if it differs from the first epoch.
 	case f&entryNoStamp != 0:
 	case f&entryPromised == 0:
 		c.epoch(&e.Meta.Promised)

@@ -30,17 +30,18 @@ func InspectBolt(r io.ReaderAt, size int64, visit Visit) (buckets []string, err 
 		return nil, err
 	}
 	if m.freelist != noFreelist {
+		// With BoltOptions, bbolt never writes a freelist.
 		return nil, fmt.Errorf("it has a list of free pages: %w", ErrForeign)
 	}
 	w := walk{r: r, m: m, seen: make([]bool, m.pages)}
-	w.seen[0], w.seen[1] = true, true
+	w.seen[0], w.seen[1] = true, true // the meta pages
 	var heads [][]byte
 	err = w.tree(m.root, nil, nil, func(e *element) error {
 		if e.flags != bucketFlag || len(e.value) < bucketSize {
 			return fmt.Errorf("entry %q is not a bucket", e.key)
 		}
 		buckets = append(buckets, string(e.key))
-		heads = append(heads, bytes.Clone(e.value))
+		heads = append(heads, bytes.Clone(e.value)) // the walk reuses the page's buffer
 		return nil
 	})
 	for i := 0; i < len(buckets) && err == nil; i++ {
@@ -174,6 +175,7 @@ func (w *walk) bucket(name string, value []byte, visit Visit) error {
 // tree checks a bbolt page and all pages below it, and calls the function leaf for each entry.
 // Their keys must be at least lo and below hi. nil means no limit.
 func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
+	// Each level of the recursion needs its own buffer, because lo and hi point into those above.
 	f := new(frame)
 	if n := len(w.free); n > 0 {
 		f = w.free[n-1]
@@ -190,6 +192,7 @@ func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
 	es := f.es
+	// bbolt searches by the keys of the branch pages, so it would not find a key outside the limits.
 	if n := len(es); n > 0 && (bytes.Compare(es[0].key, lo) < 0 || hi != nil && bytes.Compare(es[n-1].key, hi) >= 0) {
 		return fmt.Errorf("page %d holds keys of another page", id)
 	}
@@ -239,6 +242,7 @@ func (w *walk) page(id uint64, f *frame) error {
 	case n > w.m.pages-id:
 		return fmt.Errorf("page %d and its next %d go beyond the end", id, n-1)
 	}
+	// This also ends the walk if corrupt branch pages form a cycle.
 	for i := range n {
 		if w.seen[id+i] {
 			return fmt.Errorf("page %d is used twice", id)

@@ -58,6 +58,7 @@ func (d *Dialer) dialFirst(ctx context.Context, ips []string, port string, q *qu
 	started, running := 0, 0
 	defer func() {
 		cancel()
+		// Other dials may have succeeded too, and their connections would leak.
 		for range running {
 			if late := <-ended; late.err == nil {
 				late.conn.Close()

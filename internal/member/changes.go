@@ -46,6 +46,7 @@ func (s *selfChanges) JoinRing(ctx context.Context, q admin.ChangeRequest) error
 
 // Leave takes this member out of the cluster. q has the options of the change. See Node.Leave.
 func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
+	// A closed member skips this check, so that request reports why it has ended.
 	if s.ctx.Err() == nil && !s.Coordinator.Joined() {
 		return fmt.Errorf("leave as member %s: %w; stop it instead", s.ID, ErrNoCluster)
 	}
@@ -53,6 +54,8 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 	q.Why = "leave"
 	isRequested := func(m membership.Member) bool {
 		isLeaving := m.Cause == membership.CauseRequested && m.State != membership.Active
+		// A member that is shutting down returns at its next start, so a permanent leave still needs
+		// its own request.
 		return isLeaving || m.Cause == membership.CauseShutdown && q.UntilRestart
 	}
 	err := s.request(ctx, q, isRequested, func(p *membership.Placement, m membership.Member) (bool, error) {
@@ -69,6 +72,7 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 	})
 	switch {
 	case isClosed(s.done) && s.Err() == nil:
+		// request returns an error at every end of the member, even a regular one.
 		return nil
 	case ctx.Err() != nil:
 		err = fmt.Errorf("%w; left are %s", err, s.remaining()) // before Interrupt, which changes it
@@ -112,9 +116,12 @@ func (s *selfChanges) request(ctx context.Context, q admin.ChangeRequest, isRequ
 			case isRequested(m):
 				requestedAt = p.Version
 			case requestedAt != 0:
+				// Submitting it again would override the operator who has aborted it.
 				return fmt.Errorf("the request was undone, and the member is %s at version %d: %w",
 					m.StateText(), p.Version, coordinator.ErrAborted)
 			case p.Running == nil:
+				// A change is refused while another one runs. ExpectVersion also has it refused if p, on
+				// which this decision rests, is outdated.
 				q.ExpectVersion = p.Version
 				requestedAt, obstacle, err = s.submit(ctx, q)
 				if err != nil {

@@ -163,13 +163,16 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	if err := authorize(&call.Request, may); err != nil {
 		return nil, err
 	}
+	// A member that is leaving keeps running while calls still arrive; see linger.
 	c.sender.lastAsk.Store(int64(c.Engine.Now()))
 	applyDelay(a, conn.delay(head.Sent))
+	// The owner needs the age of a retry to tell whether its dedup table still covers it.
 	if a.RequestID != "" && a.Tried > 0 {
 		call.First = time.Now().Add(-a.Tried)
 	}
 	left, id := min(time.Duration(a.Deadline), protocol.MaxWait), a.ID
 	reply := func(r protocol.Result) {
+		// A newer version tells the client to fetch the placement.
 		r.Version = max(r.Version, c.Placement().Version)
 		frame := []protocol.Message{{Body: &protocol.Answer{ID: id, Result: r}}}
 		answer(wire.Append(make([]byte, 0, answerOverhead+len(r.Body)), frame, 0), nil)
@@ -185,6 +188,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		return conn.startScan(&a.Request, left, reply), nil
 	}
 	if id == 0 {
+		// A one-way message has no answer, so the client only learns whether it was accepted.
 		reply(c.tell(conn, call, left))
 		return nil, nil
 	}

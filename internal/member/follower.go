@@ -50,8 +50,10 @@ func (f *follower) apply(p *membership.Placement) {
 			addresses[m.ID] = m.Address
 		}
 	})
+	// Answers to new members may have been waiting for these addresses.
 	f.sender.sendEarly()
 	if moved {
+		// The process at an old address may still run, so its connections need not fail by themselves.
 		f.Transport.Readdress()
 	}
 	id := transport.Identity{Version: p.Version, RingDigest: f.RingDigest(p)}

@@ -67,6 +67,7 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 	}
 	rest := h.forEngine(now, late, x)
 	if len(rest) > 0 {
+		// The sender retransmits protocol messages, but a caller would wait for its deadline.
 		for _, m := range h.Engine.Deliver(rest, more || len(x.answers) > 0) {
 			h.refuse(&m, "member "+h.ID+" has too many messages waiting", x)
 		}
@@ -189,6 +190,7 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 		return fmt.Errorf("member %s has no placement yet: %w", h.ID, transport.ErrNoCluster)
 	}
 	if !h.isOpen() {
+		// There is no placement to check against yet. OnRequest checks each request later.
 		return nil
 	}
 	if err := h.checkNotLost(); err != nil && !early {

@@ -100,6 +100,7 @@ func (l *lifecycle) run() {
 		case <-w.C():
 			rounds = 0
 		case <-l.newNonce:
+			// The next round registers the nonce, so that the log refuses earlier copies of the store.
 			nonces := *l.nonces.Load()
 			l.process.Nonce = nonces[len(nonces)-1]
 			l.process.Starts = slices.Concat(l.Starts, nonces)
@@ -126,6 +127,7 @@ func (l *lifecycle) act() membership.Verdict {
 	defer done()
 	var err error
 	isUpToDate := m.Address == l.Address && m.Nonce == l.process.Nonce && m.Durable == l.Durable && !m.StoreMissing
+	// A member that was removed for being down stays, because the leader puts it back on the ring.
 	mayLeave := m.State == membership.Draining && m.Cause != membership.CauseDown && membership.MayDepart(p, l.ID)
 	switch {
 	case !l.isSelf(m) || !isUpToDate:
@@ -141,6 +143,7 @@ func (l *lifecycle) act() membership.Verdict {
 	if err != nil {
 		l.Logger.Debug("the log has not taken this member's report yet", "member", l.ID, "error", err)
 	} else {
+		// Otherwise the next round may still see the old record, and repeat the report.
 		l.Coordinator.FetchPlacement(l.ctx)
 	}
 	return membership.MayRun
@@ -180,6 +183,7 @@ func (l *lifecycle) register(ctx context.Context) membership.Verdict {
 		l.refusal.Store(&err)
 		return membership.Superseded
 	case refused.Code == membership.CodeVersion:
+		// Here and in the next case, the program does not fit the cluster, so a retry cannot help.
 		l.Engine.Fail(fmt.Errorf("%w: %w", coordinator.ErrClusterVersion, err))
 	case refused.Code == membership.CodeTypes:
 		l.Engine.Fail(fmt.Errorf("%w: %w", ErrTypes, err))
@@ -237,11 +241,14 @@ func (l *lifecycle) finish(verdict membership.Verdict) {
 			l.Logger.Warn("cannot note in the store that it is retired", "member", l.ID, "error", err)
 		}
 	}
+	// The verdict may have come from other members, while this one's placement is outdated. So
+	// both l.answer and the placement count.
 	if l.answer.IsLost || l.Placement().IsLost(l.process) {
 		if err := l.writeStore(func() error { return l.Store.MarkLost(l.ctx) }); err != nil {
 			l.Logger.Warn("cannot note in the store that it was declared lost", "member", l.ID, "error", err)
 		}
 	}
+	// The copies of a drained store are deleted. Any other store may have some that nobody else has.
 	departure := store.Removed
 	if l.answer.HasDrained || l.Placement().HasDrained(l.process) {
 		departure = store.Drained
@@ -263,6 +270,7 @@ func (l *lifecycle) finish(verdict membership.Verdict) {
 		l.Logger.Error("this member was removed", "member", l.ID, "error", err)
 		l.end(err)
 	case membership.Duplicate:
+		// Without the note, the log might accept this store once the other process has stopped.
 		retire(store.Duplicate)
 		fallthrough
 	case membership.Superseded: // needs no note, because the log refuses each start

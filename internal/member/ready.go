@@ -43,6 +43,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	// then do the others use it. Without a leader, there is nothing to wait for.
 	isLeaderless := c.NoLeader() != ""
 	isPlaced := membership.In(p.Base, c.ID)
+	// A member that is not on the ring yet stays ready while it fills its ranges to join.
 	isFilled := s.Complete && (!m.Refilling || isLeaderless) || !isPlaced
 	isServing := !m.Down && m.Phase == membership.Serving || isLeaderless && m.Phase <= membership.Starting
 	stalled := c.supervisor.Hangs()

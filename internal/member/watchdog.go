@@ -98,6 +98,7 @@ func (g *supervisor) checkStall(s *stalls) error {
 	took := time.Duration(looks) * stallCheckInterval
 	s.slow.Age(time.Now())
 	if took < s.took && !s.loop {
+		// The oldest write has ended. Its duration extends the stall timeout of a slow disk.
 		s.slow.Add(time.Now(), s.took)
 	}
 	s.took = took

@@ -63,7 +63,7 @@ func (r *Revoked) read() (*revoked, error) {
 		case len(f) == 2 && f[0] == "member":
 			l.members[f[1]] = true
 		case number && f[0] == "serial":
-			l.serials[serial.Text(16)] = true
+			l.serials[serial.Text(16)] = true // as Check formats it: lower case, no leading zeros
 		default:
 			return nil, fmt.Errorf("tls.revoked_file %s, line %d: %q is neither `member ID` nor `serial HEX`",
 				r.path, i+1, strings.TrimSpace(line))

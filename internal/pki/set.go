@@ -112,6 +112,7 @@ func (c *Set) mayReplace(next *tls.Certificate) error {
 
 // Verify returns an error unless cert has a chain to one of the roots that is valid at time at.
 func Verify(cert *tls.Certificate, roots *x509.CertPool, at time.Time) error {
+	// By default x509 requires the usage ServerAuth, which only the certificates of members have.
 	o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), CurrentTime: at,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
 	for _, der := range cert.Certificate[1:] {

@@ -134,6 +134,7 @@ func (m *Member) Configure(s Settings) error {
 	fmt.Fprintf(&b, "server {\n  bootstrap_expect = %d\n  retry_join       = [%s]\n}\n", s.Expect, strings.Join(quoted, ", "))
 	fmt.Fprintf(&b, "raft {\n  performance_multiplier = %v\n}\n", s.Multiplier)
 	fmt.Fprintf(&b, "store {\n  backend = %q\n  dsn     = %q\n}\n", s.Store, s.DSN)
+	// A configuration may have each block only once.
 	if !strings.Contains(s.Extra, "membership {") {
 		fmt.Fprintf(&b, "membership {\n  down_after = \"1500ms\"\n}\n")
 	}

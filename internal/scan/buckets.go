@@ -68,9 +68,11 @@ func (s *snapshotRead) askForSums(ctx context.Context) ([]bucketSum, error) {
 	}
 	var lists [][]bucketSum
 	for _, id := range ids {
+		// After the end of an answer, a missing sum would be taken for an empty bucket.
 		s.endAt(c.answers[id].buckets.last)
 		lists = append(lists, c.answers[id].buckets.sums)
 	}
+	// NoGroup has only types that are not saved.
 	sums := slices.DeleteFunc(slices.Concat(lists...), func(x bucketSum) bool {
 		return x.group == core.NoGroup || !s.endsAfter(startOf(x.bucket))
 	})
@@ -128,6 +130,7 @@ func (r *Scanner) localSums(ctx context.Context, q sumsQuery) (out sumsAnswer, _
 	out.Last = math.MaxUint64
 	for shard := range protocol.Shards {
 		err := r.Engine.Do(ctx, shard, func(c *core.Core) {
+			// Tokens spread evenly, so each shard needs little more than its part of the limit.
 			sums, end := c.BucketSums(q.Types, q.First, min(limit, limit/protocol.Shards+16))
 			for _, x := range sums {
 				all = append(all, shardSum{x, shard})
@@ -173,6 +176,7 @@ func (s *snapshotRead) askForCopies(ctx context.Context, isWanted func(member st
 			ranges[id] = wanted
 		}
 	}
+	// The copies count by the fill states with which they are read, not by those of the sums.
 	c := *s.attempt
 	c.answers = map[string]*copyList{}
 	ids := slices.Sorted(maps.Keys(ranges))
@@ -184,9 +188,11 @@ func (s *snapshotRead) askForCopies(ctx context.Context, isWanted func(member st
 	}
 	copies := make(map[snapshot.Bucket][]*hashedCopy, len(s.buckets))
 	for _, id := range ids {
+		// askEach tolerates a silent member, but the page depends on each one that was asked.
 		if c.answers[id] == nil {
 			return nil, nil, retryLater("member %s has not sent its copies: %s", id, c.why[id])
 		}
+		// A later key would seem to be missing on this member.
 		s.endAt(c.answers[id].buckets.last)
 		for _, x := range c.answers[id].buckets.copies {
 			b := snapshot.BucketOf(ring.Token(x.position.At))
@@ -233,6 +239,7 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 		if err != nil {
 			return nil, err
 		}
+		// An answer that neither ends a range nor has a copy could keep this loop running for ever.
 		if answer.Done < 0 || answer.Done > len(ranges) || answer.Done < len(ranges) && len(answer.Copies) == 0 {
 			return nil, errBadRequest
 		}
@@ -247,6 +254,7 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 			x.buckets.copies = append(x.buckets.copies, &hashedCopy{foundKey: found, group: c.Group, hash: c.Hash, isSaved: c.Stamp != ""})
 		}
 		if all != nil {
+			// The member counts in a quorum only if it was complete during all of its answers.
 			x.FillState = x.FillState.And(all.FillState)
 			x.buckets.copies = append(all.buckets.copies, x.buckets.copies...)
 		}
@@ -256,6 +264,7 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 		if isUnfinished && chunks[shard] >= maxShardChunks {
 			// The answer was full, and has only copies of this shard.
 			end := all.buckets.copies[len(all.buckets.copies)-1].position
+			// The page ends with this copy. The other shards still have keys before it, so go on.
 			last = slices.MinFunc([]protocol.Position{last, end}, protocol.Position.Compare)
 			ranges = slices.DeleteFunc(ranges, func(r shardRange) bool { return r.Shard == shard })
 		}
@@ -295,6 +304,7 @@ func (r *Scanner) localRanges(ctx context.Context, q rangesQuery) (out rangesAns
 	add := func(x core.HashedCopy) bool {
 		const isBackup = true
 		c := rangeCopy{Type: x.Key.Type, Name: x.Key.Name, Group: x.Group, Hash: x.Hash}
+		// A copy without pages to save is listed too, because its hash is part of the bucket's sum.
 		if n := pagesSize(x.Pages, isBackup); n > 0 {
 			c.Stamp = x.Stamp.String()
 			if size+n <= maxAnswerBytes {
@@ -317,6 +327,7 @@ func (r *Scanner) localRanges(ctx context.Context, q rangesQuery) (out rangesAns
 		if err != nil {
 			return out, err
 		}
+		// The core limits the work of one call, so a range may take several.
 		if isDone {
 			out.Done++
 		}

@@ -132,6 +132,7 @@ func (r *Scanner) retry(ctx context.Context, failure rpc.Error, attempt func(con
 		if deadline, _ := ctx.Deadline(); why == "" || time.Now().Before(deadline) { // otherwise the reason is the deadline
 			why = retry.why
 		}
+		// An immediate retry skips the silent members, so it needs no pause and no longer timeout.
 		if !retry.immediately {
 			syncx.Sleep(ctx, retryBackoff.Delay(try))
 			try++
@@ -175,6 +176,7 @@ func (r *Scanner) page(ctx context.Context, q listQuery, try int) (out admin.Lis
 	names, after, more := c.names(q.direction)
 	size := 0
 	for len(names) > 0 && len(out.Items) < q.Limit && size < calls.MaxPageBytes {
+		// Each key may need a large fetch, so take no more than the page has room for.
 		some := names[:min(len(names), maxConcurrentFetches, q.Limit-len(out.Items))]
 		names = names[len(some):]
 		items, err := r.items(ctx, c, q, some)
@@ -187,6 +189,7 @@ func (r *Scanner) page(ctx context.Context, q listQuery, try int) (out admin.Lis
 			}
 			out.Items, size = append(out.Items, x), size+itemSize(&x)
 		}
+		// The cursor must not pass names that have not been examined.
 		if len(names) > 0 {
 			after = some[len(some)-1]
 		}
@@ -360,6 +363,7 @@ func (r *Scanner) askEach(ctx context.Context, c *listAttempt, ids []string, ask
 	defer done()
 	for _, answer := range syncx.FanOut(ctx, ids, ask) {
 		id, x, err := answer.Target, answer.Value, answer.Err
+		// At an older version, the member's fill state may be about other ranges.
 		if err == nil && x.Version < c.placement.Version {
 			err = fmt.Errorf("it does not know placement version %d yet", c.placement.Version)
 		}
@@ -368,10 +372,12 @@ func (r *Scanner) askEach(ctx context.Context, c *listAttempt, ids []string, ask
 			// This member is closing. One that has left the ring does not ask its own engine, only the transport.
 			return rpc.ErrClosed
 		case err != nil:
+			// The others may still form majorities. The caller checks that.
 			r.unresponsive.Store(id, time.Now().Add(unresponsiveTTL))
 			c.why[id] = err.Error()
 			continue
 		case x.isPartial:
+			// The member is responsive, so its answer is stored. It counts in no majority.
 			c.why[id] = "it has keys that are not in the index yet; see: cluster index status"
 		}
 		r.unresponsive.Delete(id)
@@ -584,10 +590,12 @@ func (r *Scanner) localCopies(ctx context.Context, q copiesQuery) (out copiesAns
 		out.Next = l.Next
 		for _, x := range l.Copies {
 			listed := listedCopy{Name: x.Name, Stamp: x.Stamp.String()}
+			// A state that fits into no answer is listed by its stamp, and fetched in chunks.
 			if x.Pages != nil && pagesSize(x.Pages, q.IsBackup) <= maxBytes {
 				listed.Pages = packPages(x.Pages, q.IsBackup)
 			}
 			sentBytes += len(listed.Name) + len(listed.Stamp) + len(listed.Pages) + copyOverheadBytes
+			// The first copy is sent whatever its size, or the listing could not advance.
 			if n := len(out.Copies); n > 0 && (sentBytes > maxBytes || readBytes >= calls.MaxPageBytes) {
 				out.More = true
 				out.Next = out.Copies[n-1].Name

@@ -39,6 +39,7 @@ func (r *Scanner) ListMessages(ctx context.Context, q admin.MessageQuery) (admin
 		if typ < afterType || q.Type != "" && typ != q.Type {
 			continue
 		}
+		// Without Backup, a listing omits the pages of messages.
 		keys := admin.ListQuery{Type: typ, Limit: left, Backup: true}
 		if typ == afterType {
 			keys.After = afterKey
@@ -52,6 +53,7 @@ func (r *Scanner) ListMessages(ctx context.Context, q admin.MessageQuery) (admin
 		}
 		left -= len(page.Items)
 		if page.More || left == 0 {
+			// There is a last item: list returns an empty page only if nothing follows.
 			out.Next = typ + "/" + page.Items[len(page.Items)-1].Key
 			break
 		}
@@ -97,6 +99,7 @@ func (r *Scanner) appendMessages(
 		case status != want:
 		case status == messages.Dead:
 			x.Body = r.Host.ShowMessage(&m)
+			// This program may lack the receiver's type or method, and then cannot decode the body.
 			if x.Body == nil && !protocol.IsInternal(m.Method) {
 				x.RawBody = m.Body
 			}
@@ -105,6 +108,7 @@ func (r *Scanner) appendMessages(
 			x.Why = cmp.Or(x.Why, "its time has not come")
 			out = append(out, x)
 		case n >= 0 && out[n].From == from && out[n].To == x.To:
+			// The pages of a queue are adjacent in name order, and its first message comes first.
 			out[n].Queued++
 		default:
 			x.Queued = 1

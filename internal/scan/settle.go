@@ -44,6 +44,7 @@ func (r *Scanner) settle(ctx context.Context, c *listAttempt, k protocol.Key, is
 			break
 		}
 		var have protocol.Stamp
+		// Without a copy, the stamp stays zero, and the member counts as behind.
 		if text != "" {
 			if have, err = kinds.ParseStamp(text); err != nil {
 				break
@@ -53,8 +54,10 @@ func (r *Scanner) settle(ctx context.Context, c *listAttempt, k protocol.Key, is
 			before := committed
 			committed, err = committedStamp(ctx, r.Engine, k)
 			if err == nil && (have == before || have.Epoch == committed.Epoch && !committed.Less(have)) {
+				// The owner has reported this stamp, or a later commit of the same epoch.
 				return text, pages, nil
 			}
+			// The copy may have a write that is never committed.
 			continue
 		}
 		select { // the copy is behind: the owner is waiting for its disk, or the key has moved

@@ -56,6 +56,8 @@ func (r *Scanner) ReadChanges(ctx context.Context, q snapshot.Query) (page snaps
 		if err != nil {
 			return err
 		}
+		// Members answer at this version. Before the snapshot's, they would still accept the
+		// writes of owners that save no pre-images.
 		if c.placement.Version < q.Snapshot {
 			return retryLater("member %s does not know snapshot %d yet", r.ID, q.Snapshot)
 		}
@@ -143,6 +145,7 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 	if err := s.readConfirmed(ctx); err != nil {
 		return page, err
 	}
+	// This comes second, because readConfirmed may find more buckets to be disputed.
 	if err := s.readDisputed(ctx); err != nil {
 		return page, err
 	}
@@ -153,6 +156,7 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 	if err != nil {
 		return snapshot.Page{}, err
 	}
+	// A key without pages does not exist. Later steps may have ended the page before a key.
 	isOmitted := func(k snapshot.Key) bool { return len(k.Pages) == 0 || s.endsBefore(snapshot.Position(k)) }
 	page.Keys = slices.DeleteFunc(page.Keys, isOmitted)
 	for _, plan := range s.buckets {
@@ -162,6 +166,7 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 			page.Fingerprints = append(page.Fingerprints, *f)
 		}
 	}
+	// Query.Last bounds only this page. The snapshot goes on to the last token.
 	page.More = s.endsBefore(endOf(math.MaxUint64))
 	page.Next = admin.SnapshotCursor{Token: s.last.At, Type: s.last.Key.Type, Key: s.last.Key.Name}
 	return page, nil
@@ -199,6 +204,8 @@ func (s *snapshotRead) compareSums(ctx context.Context) error {
 		if i >= 0 {
 			plan.sources = append(plan.sources, held[i])
 		} else if !c.confirms(typ, at.bucket.Tokens(), bounds, held, protocol.Sum{}) {
+			// No sum has a majority. If the zero sum had one, the group would be empty, and the
+			// copies in held would be stale or uncommitted.
 			plan.isDisputed = true
 		}
 	}
@@ -296,18 +303,22 @@ func (s *snapshotRead) readConfirmed(ctx context.Context) error {
 		for _, source := range plan.sources {
 			var sum protocol.Sum
 			for _, x := range copies[plan.bucket] {
+				// A member sends the whole bucket, but may be the source of only some of its groups.
 				if x.member != source.member || x.group != source.group {
 					continue
 				}
+				// The sum also covers tombstones and the types that are not saved.
 				sum = sum.Xor(x.hash)
 				if x.isSaved {
 					s.keys = append(s.keys, x.foundKey)
 				}
 			}
 			// A write has reached the source since it sent its sum, and may never be committed.
+			// The sums also differ if the page cuts the bucket.
 			plan.isDisputed = plan.isDisputed || sum != source.sum
 		}
 		if plan.isDisputed {
+			// readDisputed reads the whole bucket again, and would add these keys a second time.
 			plan.fingerprint = nil
 			s.keys = s.keys[:before]
 		}
@@ -360,6 +371,7 @@ func (s *snapshotRead) completeKeys(ctx context.Context) ([]snapshot.Key, error)
 	fetchedBytes := 0
 	for some := range slices.Chunk(incomplete, maxConcurrentFetches) {
 		if fetchedBytes >= calls.MaxPageBytes {
+			// The page ends before the first key that is not fetched. The caller drops the rest.
 			s.endAt(s.keys[some[0]-1].position)
 			break
 		}
@@ -436,11 +448,13 @@ func (s *snapshotRead) listPreImages(ctx context.Context) (keys []snapshot.Key, 
 		}
 		for _, x := range list.Items {
 			k := messages.OriginalKey(x.Key)
+			// Keys of all types save pre-images, whichever types the query names.
 			if slices.Contains(s.attempt.types, k.Type) {
 				keys = append(keys, snapshot.Key{Type: k.Type, Key: k.Name, Pages: messages.PagesIn(x.Pages)})
 			}
 			size += len(x.Key) + itemSize(&x)
 			if size >= calls.MaxPageBytes {
+				// A later key may have a pre-image that has not been read.
 				s.endAt(protocol.Position{At: uint64(k.Token()), Key: k})
 				return keys, nil
 			}

@@ -133,6 +133,7 @@ func (c *Chain) merge() (*Key, error) {
 	}
 	switch {
 	case own == nil && old == nil:
+		// The hashes are in the trailers, so they can be compared only now that both files have ended.
 		if c.base != nil && !bytes.Equal(c.own.end.BaseSHA256, c.base.own.end.SHA256) {
 			return nil, fmt.Errorf("%s: %w: %s is not the file that it was based on", c.path, ErrDamaged, c.base.path)
 		}
@@ -141,6 +142,7 @@ func (c *Chain) merge() (*Key, error) {
 		c.base.advance()
 		return old, nil
 	case old != nil && Compare(*old, *own) == 0:
+		// This file replaces the key, or deletes it.
 		c.base.advance()
 	}
 	c.own.advance()

@@ -50,6 +50,7 @@ func (w *Writer) Write(p *Page, count func(Key)) error {
 		if err != nil {
 			return err
 		}
+		// A key of the base beyond this page is not deleted. A later page decides about it.
 		if old == nil || p.More && Position(*old).Compare(PositionAt(p.Next)) > 0 {
 			break
 		}
@@ -59,11 +60,13 @@ func (w *Writer) Write(p *Page, count func(Key)) error {
 		}
 		switch {
 		case len(keys) > 0 && Compare(keys[0], *old) == 0:
+			// A changed bucket is sent whole, so the base may have this key as it is.
 			if !maps.EqualFunc(keys[0].Pages, old.Pages, bytes.Equal) {
 				w.add(keys[0])
 			}
 			keys = keys[1:]
 		case p.IsUnchanged(*old):
+			// The member has skipped the bucket, so the key's absence is no delete.
 			count(*old)
 		default:
 			// The key was deleted. Its absence shows that, because its tombstone may be gone.

@@ -92,12 +92,14 @@ func differences(old, p *membership.Placement) (out []string) {
 		case !ok:
 			add("member %s registered", m.ID)
 		case o.Incarnation != m.Incarnation && m.Incarnation == 0:
+			// A declared loss resets the incarnation of a member that is down.
 			add("what member %s had was given up", m.ID)
 		case o.Incarnation != m.Incarnation:
 			add("member %s came back with an empty store", m.ID)
 		case m.StoreMissing && !o.StoreMissing:
 			add("member %s has started without its store", m.ID)
 		case m.Nonce != 0 && m.Nonce != o.Nonce:
+			// A member registers a new nonce each time that it refuses a copy of its store.
 			add("a process with a copy of the store of member %s was refused", m.ID)
 		case o.Phase != m.Phase && !m.Down:
 			add("member %s is %s", m.ID, m.Phase)
@@ -106,6 +108,7 @@ func differences(old, p *membership.Placement) (out []string) {
 		case o.Refilling && !m.Refilling:
 			add("member %s holds its ranges again", m.ID)
 		}
+		// That a member has left is reported below, once it is no longer listed.
 		if m.State != membership.Left && (o.State != m.State || o.Cause != m.Cause) {
 			add("member %s is %s", m.ID, m.StateText())
 		}

@@ -17,6 +17,7 @@ func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explan
 	ask := func(ctx context.Context, id string) (admin.Explanation, error) {
 		return requestExplain.Call(ctx, r.Member.To(id), protocol.Key{Type: typ, Name: key})
 	}
+	// This member's own view names the members to ask.
 	e, err := ask(ctx, r.ID)
 	if err != nil {
 		return nil, err
@@ -25,6 +26,7 @@ func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explan
 	defer done()
 	ids := slices.Concat(e.Replicas, e.Next, []string{e.Owner})
 	slices.Sort(ids)
+	// The owner is "" if no replica is eligible.
 	ids = slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == "" })
 	all := make([]admin.Explanation, len(ids))
 	for i, answer := range syncx.FanOut(ctx, ids, ask) {
@@ -33,6 +35,7 @@ func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explan
 			answer.Err = errors.New("its store is missing; see: cluster status")
 		}
 		if answer.Err != nil {
+			// Use this member's view, so that callers can tell whether the silent one is the owner.
 			all[i] = admin.Explanation{Member: answer.Target, Error: answer.Err.Error(),
 				Version: e.Version, Stage: e.Stage, Owner: e.Owner, Replicas: e.Replicas, Next: e.Next}
 		}

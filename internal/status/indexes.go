@@ -101,7 +101,7 @@ func definedIndexes(p *membership.Placement) (all []admin.IndexStatus) {
 }
 
 // localIndexStatus returns how many of this member's copies are in a secondary index, and how many
-// are not yet. name is an actor type, a slash and a mark in a protocol.IndexSet.
+// are not yet.
 func (r *Reporter) localIndexStatus(_ context.Context, c membership.Constraint) (s admin.IndexStatus, _ error) {
 	typ, index := c.Type, c.Index
 	mark := index

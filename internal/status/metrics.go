@@ -143,6 +143,7 @@ func (r *Reporter) Metrics() (out []admin.Metric) {
 		for outcome, n := range m.Outcomes {
 			put(metricRequests, float64(n), m.Type, m.Method, outcome)
 		}
+		// put takes only a number, so the histogram is attached afterwards.
 		put(metricRequestTime, 0, m.Type, m.Method)
 		out[len(out)-1].Histogram = histogram(&m)
 	}
@@ -180,6 +181,7 @@ func (r *Reporter) placement(put func(*metric, float64, ...string)) {
 		storeMissing += int(boolValue(m.StoreMissing))
 		refilling += int(boolValue(m.Refilling))
 	}
+	// A state without members is exported as 0, so that its time series does not disappear.
 	for s := membership.Standby; s <= membership.Left; s++ {
 		put(metricMembers, float64(states[s]), s.String())
 	}

@@ -65,10 +65,12 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 		return out, err
 	}
 	var wg sync.WaitGroup
+	// Both requests may wait for a silent member, so they run concurrently. So do the two below.
 	wg.Go(func() { out.Members = r.Members(ctx) })
 	all := r.activities(ctx, p)
 	wg.Wait()
 	if p.Running != nil {
+		// The change may have ended while the members were asked.
 		if ch, err := r.progress(ctx, p.Running.ID, out.Members); err == nil && ch.EndedAt == 0 {
 			out.Change = &ch
 		}
@@ -133,6 +135,7 @@ func (r *Reporter) slowKeys(ctx context.Context, all []activity) []admin.SlowKey
 	out, at := []admin.SlowKey{}, map[protocol.Key]int{}
 	for _, a := range all {
 		for _, k := range a.Late {
+			// Each member reports the calls of its own callers, so several may name the same key.
 			i, ok := at[k.Key]
 			if !ok {
 				i = len(out)
@@ -146,6 +149,7 @@ func (r *Reporter) slowKeys(ctx context.Context, all []activity) []admin.SlowKey
 		}
 	}
 	slices.SortStableFunc(out, func(a, b admin.SlowKey) int { return cmp.Compare(b.Age, a.Age) })
+	// Truncate first, because each key without a reason costs a request to all its replicas.
 	out = out[:min(len(out), maxSlowKeys)]
 	var wg sync.WaitGroup
 	for i := range out {
@@ -184,6 +188,7 @@ func (r *Reporter) blockedKeys(ctx context.Context, all []activity) []admin.Bloc
 			checked[i] = admin.BlockedKey{Type: answer.Target.Type, Key: answer.Target.Name, Why: answer.Value[j].Why}
 		}
 	}
+	// The entries of the keys that are not blocked have stayed empty.
 	return slices.DeleteFunc(checked, func(k admin.BlockedKey) bool { return k.Why == "" })
 }
 
@@ -206,6 +211,7 @@ func (r *Reporter) blockReason(ctx context.Context, typ, key string) string {
 // running change. It applies to actor types with the default replica count.
 func (r *Reporter) ownership(p *membership.Placement) (c admin.Ownership, err error) {
 	c = admin.Ownership{Members: []string{}, Owners: []int{}}
+	// There is no ring until the cluster is formed.
 	if len(p.Base) == 0 {
 		return c, nil
 	}
@@ -213,6 +219,7 @@ func (r *Reporter) ownership(p *membership.Placement) (c admin.Ownership, err er
 	if err != nil {
 		return c, err
 	}
+	// Owner returns "" if no replica is eligible.
 	index := map[string]int{"": -1}
 	for i, m := range p.Members {
 		c.Members = append(c.Members, m.ID)
@@ -220,6 +227,7 @@ func (r *Reporter) ownership(p *membership.Placement) (c admin.Ownership, err er
 	}
 	owners := func(l ring.Layout, count int) (out []int) {
 		for i := range uint64(ownershipSamples) {
+			// Sample the middle of each part. Counting in half parts keeps 2^64 out of the formula.
 			out = append(out, index[p.Owner("", l.Replicas(ring.Token((2*i+1)*(1<<63/ownershipSamples)), count))])
 		}
 		return out

@@ -27,6 +27,7 @@ func CheckOwnership(members []admin.MemberStatus) error {
 		hasBrokenLink := slices.ContainsFunc(brokenLinks, func(l [2]string) bool { return slices.Contains(l[:], m.ID) })
 		switch {
 		case m.Down || m.Incarnation == 0 || !m.Reachable && hasBrokenLink:
+			// It may never return, and other replicas own its keys meanwhile.
 		case !m.Reachable:
 			return fmt.Errorf("member %s has not answered: %s", m.ID, m.Error)
 		case !m.Registered: // its record is still that of its last process
@@ -34,6 +35,7 @@ func CheckOwnership(members []admin.MemberStatus) error {
 		case m.Revision < newest:
 			return fmt.Errorf("member %s has revision %d of the placement, want %d", m.ID, m.Revision, newest)
 		case m.Refilling:
+			// It owns no keys until it has refilled, so nobody has to route to it.
 		case m.Phase != membership.Serving:
 			return fmt.Errorf("member %s is %s", m.ID, m.Phase)
 		case slices.Contains(yielding, m.ID):

@@ -131,6 +131,7 @@ func totals(p *membership.Placement, counts map[string]map[string]store.TypeCoun
 	for _, typ := range slices.Sorted(maps.Keys(sum)) {
 		k := p.Count(typ)
 		if k == membership.Pinned {
+			// The ring does not place these keys, so it says nothing about the missing counts.
 			continue
 		}
 		if held[k] == nil {
@@ -140,6 +141,7 @@ func totals(p *membership.Placement, counts map[string]map[string]store.TypeCoun
 		for id := range counts {
 			fraction += held[k][id]
 		}
+		// If the members that reported have no ranges, there is nothing to extrapolate from.
 		if fraction > 0 {
 			out = append(out, admin.TypeTotal{Type: typ, Replicas: k,
 				Keys: int(math.Round(float64(sum[typ].Keys) / fraction)), Bytes: int64(math.Round(float64(sum[typ].Bytes) / fraction))})

@@ -31,9 +31,11 @@ func (r *Reporter) progress(ctx context.Context, id string, members []admin.Memb
 	out := admin.ChangeProgress{Change: ch, Version: p.Version, Stage: p.Stage.String()}
 	out.Goal, _ = p.Goal(ch.ID)
 	if all := p.Changes(); len(all) == 0 || all[0].ID != ch.ID {
+		// The steps and waits in the placement belong to the newest change only.
 		return out, nil
 	}
 	if p.Running == nil {
+		// The change has ended, but the members that it has removed may still be needed.
 		if slices.ContainsFunc(p.Members, isRemovedButListed) {
 			out.Waiting = r.view(p, r.Members(ctx)).waits()
 		}
@@ -66,6 +68,7 @@ func (r *Reporter) progress(ctx context.Context, id string, members []admin.Memb
 		if len(m.Filling) > 0 {
 			out.Filling = append(out.Filling, m)
 		}
+		// A silent member is an error of the change only if the change waits for it.
 		if !m.Reachable && slices.ContainsFunc(out.Waiting, func(w admin.Wait) bool { return w.Member == m.ID }) {
 			out.Errors = append(out.Errors, admin.ProgressError{Member: m.ID, Seen: r.ID, What: "not reachable: " + m.Error})
 		}
@@ -74,6 +77,7 @@ func (r *Reporter) progress(ctx context.Context, id string, members []admin.Memb
 		out.EstimateTimeLeft()
 	}
 	out.Errors = append(out.Errors, sourceErrors(out.Filling)...)
+	// Several receivers may report the same source. Keep only the newest error of each member.
 	slices.SortStableFunc(out.Errors, func(a, b admin.ProgressError) int { return cmp.Compare(a.Age, b.Age) })
 	isListed := map[string]bool{}
 	out.Errors = slices.DeleteFunc(out.Errors, func(e admin.ProgressError) (isOlder bool) {

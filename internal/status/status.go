@@ -18,6 +18,7 @@ import (
 func (r *Reporter) localStatus(ctx context.Context, _ peer.None) (admin.MemberStatus, error) {
 	st := r.Log.Status()
 	m, _ := r.Log.Placement().Member(r.ID)
+	// The placement does not list a member that has not registered yet.
 	m.ID = r.ID
 	m.Address = r.Address
 	out := admin.MemberStatus{Member: m, Reachable: true, Leader: st.State == "leader",
@@ -29,6 +30,7 @@ func (r *Reporter) localStatus(ctx context.Context, _ peer.None) (admin.MemberSt
 		return out, nil
 	}
 	if r.Caller.Memory.Level() == watchdog.Scarce {
+		// At this level, the member stops fetching the ranges that it gains, so a change waits.
 		out.Problem = r.Caller.Memory.Usage().String()
 	}
 	s, err := r.Engine.Stats(ctx)
@@ -131,10 +133,13 @@ func (r *Reporter) membersOf(ctx context.Context, p *membership.Placement) []adm
 		if answer.Err != nil {
 			s = admin.MemberStatus{Error: answer.Err.Error()}
 		}
+		// All records come from the same placement, also those of members that are behind or silent.
 		s.Member = m
 		s.Role = "none"
+		// The other member may be ahead of this one.
 		s.LogLag = servers.Applied - min(servers.Applied, s.Applied)
 		for _, x := range servers.Servers {
+			// Raft may still list a member that has lost its Raft log, but that member cannot vote.
 			if x.ID == m.ID && !s.Wiped {
 				s.Role = map[bool]string{true: "voter", false: "non-voter"}[x.Voter]
 				s.Leader = x.Leader

@@ -107,6 +107,7 @@ func checkStop(p *membership.Placement, members []admin.MemberStatus, ids []stri
 		}
 	}
 	stops := func(id string) bool { return slices.Contains(ids, id) }
+	// This assumes that all other members serve, so waiting cannot help if it fails.
 	if set := setWithoutMajority(p, stops, stops); set != nil {
 		return fmt.Errorf("%w: keys with the replicas %v would lose their quorum; stop fewer members at a time",
 			coordinator.ErrRefused, set)
@@ -118,6 +119,7 @@ func checkStop(p *membership.Placement, members []admin.MemberStatus, ids []stri
 	if len(needed) == 0 {
 		return nil
 	}
+	// The checks below cover only the base ring, but a change also needs the next one.
 	if p.Running != nil && p.Running.Paused {
 		return fmt.Errorf("change %s is paused; resume or abort it", p.Running.ID)
 	}
@@ -130,6 +132,7 @@ func checkStop(p *membership.Placement, members []admin.MemberStatus, ids []stri
 		return fmt.Errorf("member %s hands over its last copies and its vote", draining[0])
 	}
 	others := slices.DeleteFunc(slices.Clone(members), func(m admin.MemberStatus) bool { return stops(m.ID) })
+	// Count only members that a write can rely on now. One with a full disk stores no new data.
 	serving := idsOf(others, func(m admin.MemberStatus) bool {
 		return m.Reachable && m.Registered && m.Complete && !m.Down && !m.Refilling && !m.Store.Full && m.Phase == membership.Serving
 	})
@@ -142,6 +145,8 @@ func checkStop(p *membership.Placement, members []admin.MemberStatus, ids []stri
 	if err := checkVotersWithout(members, needed); err != nil {
 		return err
 	}
+	// The remaining replicas form quorums only if they reach each other. The links of missing
+	// members, and of those that are not on the ring, do not matter.
 	for _, m := range others {
 		for _, link := range m.BrokenLinks {
 			if !slices.ContainsFunc(link[:], func(id string) bool { return isMissing(id) || !membership.In(p.Base, id) }) {

@@ -136,11 +136,13 @@ func (v *view) waits() (out []admin.Wait) {
 	waiting := membership.Waiting(v.p)
 	for _, w := range waiting {
 		for _, x := range v.causes(w) {
+			// Several receivers may wait for the same source. Name each member once.
 			if !slices.ContainsFunc(out, func(o admin.Wait) bool { return o.Member == x.Member }) {
 				out = append(out, x)
 			}
 		}
 	}
+	// All ranges are filled, but a change also waits until the intended voters have their votes.
 	if len(waiting) == 0 && v.p.Stage == membership.StageSwitch {
 		out = append(out, v.promotionWaits()...)
 	}
@@ -186,6 +188,7 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 			startHint(m.Member)+"; if the store is lost: "+DeclareLostCommand(append(UnavailableReplicas(v.p), m.ID)...),
 			"it has started without its store")
 	case w.Down && m.Problem != "":
+		// Its process answers, although it is marked down. A hung disk write has that effect.
 		return one(v.ages[isDown+w.Member], v.withRemovalHint(w.Member, "look at its disk, and "+restartHint),
 			"it cannot serve: %s", m.Problem)
 	case w.Down:
@@ -193,11 +196,13 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	case !m.Reachable:
 		return one(stage, v.withRemovalHint(w.Member, restartHint), "it does not answer: %s", m.Error)
 	case m.Problem != "":
+		// Unless something hangs, the problem is scarce memory; see localStatus.
 		return one(stage, v.withRemovalHint(w.Member, "give its process more memory, and "+restartHint),
 			"it takes no more copies: %s", m.Problem)
 	case m.Store.Full:
 		return one(stage, v.withRemovalHint(w.Member, "free some space or enlarge its disk"), "its disk is full")
 	}
+	// The member itself is healthy. If a source stalls it, the operator must look at that source.
 	rate := v.p.Limits.Rate
 	for _, f := range m.Filling {
 		for _, s := range pendingSources(f) {
@@ -210,9 +215,11 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 			help := startHint(from)
 			switch {
 			case !from.Down && from.Refilling:
+				// The source has lost its own copies, and recovers without an operator.
 				age = v.ages[isRefilling+s.Member]
 				help = progressHint
 			case !from.Down:
+				// Both members are up, so the link between them is the likely cause.
 				age = stage
 				help = v.withRemovalHint(w.Member, "look at the network between them: cluster members --detailed")
 			case v.isNeededForQuorum(from.ID): // otherwise the others have its copies, and the change goes on
@@ -329,6 +336,7 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 		}
 		return one(help, "it was removed, and has the only copies of keys with one replica")
 	}
+	// Check its vote before its copies, because the last two answers allow ending the process.
 	votes, others, down := v.votes(m.ID)
 	switch up := others - len(down); {
 	case votes && up <= others/2 && len(down) > 0: // the others have no majority among themselves

@@ -146,10 +146,12 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	if err != nil || age < 0 {
 		return problem("bad-request", "%s is %q; leave it out, and send %s", attemptHeader, attempt, idHeader)
 	}
-	if c.IdempotencyKey == "" {
+	if c.IdempotencyKey == "" { // an idempotency key takes the place of the request ID
 		c.RequestID = id
 	}
 	if age > 0 {
+		// An earlier attempt may have run. The owner needs the age to tell whether its dedup table
+		// still covers that attempt.
 		c.IsRepeat = !c.ReadOnly
 		c.First = time.Now().Add(-age)
 	}

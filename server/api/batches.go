@@ -39,7 +39,7 @@ func SendBatches[K any](ctx context.Context, keys iter.Seq2[K, error], size func
 	var wg sync.WaitGroup
 	for range maxBatchesInFlight {
 		wg.Go(func() {
-			for batch := range batches {
+			for batch := range batches { // continues after an error, or flush could block forever
 				if err := send(ctx, batch); err != nil {
 					cancel(err)
 				}

@@ -272,10 +272,11 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 		}
 		c.demote(bases[0])
 		tried++
-		if tried < len(bases) && ctx.Err() == nil {
+		if tried < len(bases) && ctx.Err() == nil { // pause only after each endpoint has been tried
 			continue
 		}
 		tried = 0
+		// Without a deadline, nothing would end the retries, so each endpoint gets only one attempt.
 		deadline, bounded := ctx.Deadline()
 		if !bounded || c.FailFast && errors.Is(err, ErrNoEndpoint) {
 			return unknownIf(uncertain, err)
@@ -354,6 +355,7 @@ func (c *Client) attempt(ctx context.Context, method, base, path string, h http.
 		}
 	}
 	if p := (*Problem)(nil); errors.As(err, &p) && short {
+		// A member that had so little time does not count as unresponsive.
 		p.Silent = false
 	}
 	if err != nil {

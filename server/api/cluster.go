@@ -106,6 +106,7 @@ func (h *clusterHandlers) statusNow(ctx context.Context, activity admin.Overview
 	}
 	noLeader := member.Of(h.node).NoLeader()
 	if noLeader != "" {
+		// Raft may still name a leader for some seconds after the quorum is lost.
 		out.Leader = ""
 	}
 	if err := h.coord.NotJoined(); err != nil {

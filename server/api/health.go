@@ -217,6 +217,7 @@ func (l *problemList) addPrograms(f facts) {
 	for _, typ := range slices.Sorted(maps.Keys(f.placement.Replicas)) {
 		with := f.placement.Knowing(typ, "")
 		missingOn := f.needed(func(m admin.MemberStatus) bool { return !slices.Contains(with, m.ID) })
+		// "" has the default replica count. A type that no member has is reported below.
 		if typ != "" && len(with) > 0 && len(missingOn) > 0 {
 			l.add(levelNotice, "type "+typ+" is missing on "+plural.List(missingOn, ", ")+
 				"; its keys and runs stop if none of their replicas has it", "")

@@ -25,7 +25,7 @@ type keyedRoute struct {
 // It sets the path values of r and returns its handler, or nil for other requests.
 func (s *Server) byKey(r *http.Request) http.Handler {
 	verb := r.Method
-	if verb == http.MethodHead {
+	if verb == http.MethodHead { // as in http.ServeMux, a GET route also serves HEAD
 		verb = http.MethodGet
 	}
 	line := verb + " " + r.URL.EscapedPath()
@@ -43,7 +43,7 @@ func (s *Server) byKey(r *http.Request) http.Handler {
 	typ, key, ok := strings.Cut(rest, "/")
 	values := map[string]string{"type": typ, "key": key}
 	if ok && to.hasMethod {
-		end := strings.LastIndexByte(key, '/')
+		end := strings.LastIndexByte(key, '/') // the key may contain slashes
 		if ok = end >= 0; ok {
 			values["key"], values["method"] = key[:end], key[end+1:]
 		}

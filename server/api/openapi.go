@@ -132,7 +132,7 @@ func (d *document) addCall(typ string, m *host.Method, group tag) (responses obj
 		o.query = []parameter{timeoutParameter, ttlParameter}
 	}
 	if mayAnswerLater(m) {
-		o.answer = m.Answer.Elem()
+		o.answer = m.Answer.Elem() // null has its own status, below
 	}
 	responses = d.add(verb, actorsPath+escapeSegment(typ)+"/{key}/"+escapeSegment(m.Name), o)
 	if mayAnswerLater(m) {
@@ -217,6 +217,7 @@ func (d *document) add(verb, path string, o route) (responses object) {
 	if o.message != nil {
 		body := d.parts.Of(o.message)
 		if o.isPartial {
+			// Change a copy, because other operations may refer to the same component.
 			body = d.parts.Inline(o.message)
 			body.Required = nil
 		}

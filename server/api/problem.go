@@ -132,6 +132,7 @@ func problemOf(err error) *Problem {
 		}
 		p = problem(code, "%v", err)
 		p.Version = call.Version
+		// With an AppCode, the owner itself has answered so, and a retry would learn nothing more.
 		p.Expired = call.AppCode != 0 && p.UnknownOutcome
 		if call.AppCode >= protocol.AppListed {
 			p.ErrorCode = new(call.AppCode - protocol.AppListed)

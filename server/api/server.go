@@ -81,6 +81,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 				writeProblem(w, err)
 			}
 		})
+		// http.ServeMux cleans paths, which could alter a key. byKey routes these instead.
 		if prefix, rest, hasKey := strings.Cut(r.pattern, "{type}/{key"); hasKey {
 			s.keyed = append(s.keyed, keyedRoute{prefix, strings.HasSuffix(rest, "/{method}"), h})
 		} else {

@@ -106,6 +106,7 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 		return Restored{}, problem("bad-request", "%v", err)
 	}
 	for _, k := range keys {
+		// No program registers the type of outcome records, but every member can store them.
 		if !h.types.has(k.Type) && k.Type != protocol.OutcomeType {
 			return Restored{}, h.types.missing(k.Type, "", h.types.unknownType(k.Type))
 		}
@@ -117,6 +118,7 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 		outcomes[i], err = calls.Restore(ctx, calls.Of(h.node), c, keys[i].Pages, q.RestoreOptions)
 		return err
 	})
+	// Only with Overwrite could a repeat replace what callers have written meanwhile.
 	if err != nil && q.Overwrite && !q.DryRun {
 		return Restored{}, partialBatchError(err)
 	}

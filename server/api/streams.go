@@ -20,6 +20,7 @@ func (s *stream) sendEvents(r *http.Request, events iter.Seq2[string, error]) er
 		return err
 	}
 	defer exit()
+	// flush clears the write deadline, but net/http still has to write the end of the response.
 	defer limitWrites(w)
 	began := false
 	send := func(text string) bool {
@@ -53,6 +54,7 @@ func (s *stream) sendEvents(r *http.Request, events iter.Seq2[string, error]) er
 		default:
 		}
 	}
+	// Without this event, the client would assume a lost connection, and resume the stream.
 	send("event: end\ndata:\n\n")
 	return nil
 }

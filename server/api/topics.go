@@ -172,12 +172,12 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 	s := h.long.newStream(w)
 	return s.sendEvents(r, func(yield func(string, error) bool) {
 		for e, err := range withHeartbeats(ctx, func(ctx context.Context) iter.Seq2[topic.Event[any], error] {
-			return t.Read(ctx, calls.Via(s), maps.Clone(at), isBackward)
+			return t.Read(ctx, calls.Via(s), maps.Clone(at), isBackward) // the loop changes at
 		}) {
 			text := ""
 			if e != nil && err == nil {
 				at[e.Partition] = e.Offset + 1
-				if isBackward {
+				if isBackward { // a backward read begins before its offset
 					at[e.Partition] = e.Offset
 				}
 				text = fmt.Sprintf("data: %s\n", h.types.eventJSON(t, e))
@@ -207,7 +207,7 @@ func withHeartbeats[E any](ctx context.Context, read func(context.Context) iter.
 		}()
 		defer func() {
 			stop()
-			for range results {
+			for range results { // the goroutine may be blocked in a send
 			}
 		}()
 		heartbeats := time.Tick(heartbeatInterval)

@@ -201,6 +201,7 @@ func (l *longRequests) await(r *http.Request, index uint64, wait time.Duration) 
 // ones after ?after=, and then new ones. With ?follow=false it ends after the stored ones.
 func (h *clusterHandlers) events(w http.ResponseWriter, r *http.Request) error {
 	after := uintParam(r, "after", 0)
+	// A HEAD request must end, or it would block the caller's next request on this connection.
 	follow := boolParam(r, "follow", true) && r.Method != http.MethodHead
 	if follow {
 		exit, err := h.long.enterClusterWait(r)

@@ -99,6 +99,8 @@ func (c *Client) WatchAll(ctx context.Context, typ, prefix string) iter.Seq2[Wat
 		path := watchPrefix.At(typ).Query(url.Values{"prefix": {prefix}}).Path()
 		existing, unseen := map[string]bool{}, map[string]bool{}
 		for e, err := range c.follow(ctx, "", func(string) string { return path }) {
+			// A new connection sends all existing keys before its first progress event. So the keys
+			// that are still unseen at that event were deleted while there was no connection.
 			if e.isFirst {
 				maps.Copy(unseen, existing)
 			}
@@ -162,6 +164,7 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 				return
 			case ctx.Err() != nil, !mayRetry(err, retryAlways), time.Since(lastHealthy) > watchResumeTimeout,
 				c.FailFast && fresh && tries >= len(all):
+				// FailFast holds only before the first event. Later, a member may just be restarting.
 				yield(sentEvent{}, err)
 				return
 			}
@@ -202,6 +205,7 @@ func (c *Client) watchOne(ctx context.Context, path string, yield func(sentEvent
 	defer idle.Stop()
 	body, err := c.Stream(ctx, path)
 	if err != nil && ctx.Err() != nil {
+		// A watch changes nothing, so it is safe to repeat. errNotSent makes follow do so.
 		return &errNotSent{context.Cause(ctx)}
 	}
 	if err != nil {

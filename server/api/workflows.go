@@ -149,11 +149,13 @@ func (l *runListing) scan(ctx context.Context, s *scan.Scanner, t *host.Type, gr
 			_, id = protocol.SplitEntry(x.Key)
 		}
 		run := summarize(t, id, x.Pages)
+		// A scan by ID has runs of any status, and an index group may have several statuses.
 		if len(l.statuses) == 0 || slices.Contains(l.statuses, string(run.Status)) {
 			l.runs = append(l.runs, listedRun{position, run})
 		}
 	}
 	if keys.More {
+		// If the page went further with the runs of other scans, it would skip some of this one.
 		l.endAt(position)
 	}
 	return nil

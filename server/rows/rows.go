@@ -36,6 +36,7 @@ const (
 // UTF-8 or has the wrong number of fields. Keys must be unique, not empty and not too long.
 func Read(r io.Reader, name, key string) ([]Row, error) {
 	text := bufio.NewReader(r)
+	// A byte order mark would become part of the first column's name.
 	if b, _ := text.Peek(len(byteOrderMark)); string(b) == byteOrderMark {
 		text.Discard(len(b))
 	}

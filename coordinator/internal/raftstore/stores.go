@@ -51,6 +51,7 @@ func Open(dir, member string, log hclog.Logger, watch *watchdog.Watch, skip []ui
 		return nil, explainLog(path, member, err)
 	}
 	db.watch = watch
+	// Writes to a deleted or moved file still succeed, so each one checks this link.
 	db.link, err = disk.NewLink(path)
 	if err != nil {
 		db.Close()
@@ -72,6 +73,7 @@ func Open(dir, member string, log hclog.Logger, watch *watchdog.Watch, skip []ui
 		db.Close()
 		return nil, explainLog(path, member, err)
 	}
+	// The cache returns entries as they were written, so the sanitizing must come on top of it.
 	return &Stores{Log: newSanitizingStore(cache, log, skip),
 		Stable: db, Snapshots: snaps, Closer: db, Link: db.link, Broken: db.broken, Halted: db.halted}, nil
 }
@@ -115,6 +117,7 @@ func openLog(path string, skip []uint64) (db CheckedStore, err error) {
 			return db, err
 		}
 	}
+	// This comes first, because bbolt would silently use an older state if a meta page is corrupt.
 	indexes, err := checkLog(path)
 	if err != nil {
 		return db, err
@@ -169,6 +172,7 @@ func checkLog(path string) (indexes []uint64, err error) {
 // cannot read. It tolerates the entries that SanitizingStore skips later.
 func verifyEntries(db CheckedStore, indexes, skip []uint64) error {
 	term, err := db.GetUint64([]byte(CurrentTerm))
+	// A new store has no term yet. A term that was lost is detected by the entries below.
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return err
 	}
@@ -189,6 +193,7 @@ func verifyEntries(db CheckedStore, indexes, skip []uint64) error {
 		if isSkipped || l.Type != raft.LogCommand {
 			continue
 		}
+		// Such an entry may be from a newer version. Other members apply it, so it cannot be skipped.
 		if _, err := command.Decode(l.Data); err != nil {
 			return fmt.Errorf("entry %d: %w; start the version of this program that wrote it. "+
 				"If there is none, list the entry in skip_entries on all members", i, err)
@@ -241,6 +246,8 @@ func repairLog(log raft.LogStore, snaps raft.SnapshotStore) error {
 	if last == 0 || first > index { // the log is empty, or begins right after the snapshot
 		return nil
 	}
+	// If the terms match, the log continues the snapshot. Its later entries must then stay, because
+	// this member may have acknowledged them.
 	if last >= index {
 		var l raft.Log
 		if err := log.GetLog(index, &l); err != nil || l.Term == term {

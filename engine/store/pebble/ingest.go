@@ -58,6 +58,7 @@ func (b *Backend) ingest(ops []store.Op, count writeCount) error {
 	if err := addTable(func(w *sstable.Writer) error { return w.Merge(writeCountKey, count.encode()) }); err != nil {
 		return err
 	}
+	// Ingest would flush the memtable itself, but would wait forever if that fails.
 	if err := b.flushMemTable(); err != nil {
 		return err
 	}

@@ -107,6 +107,7 @@ func (b *Backend) open() (err error) {
 	}
 	b.lock, err = pebble.LockDirectory(b.cfg.Dir, b.cfg.FS)
 	if err != nil {
+		// The lock file could not be opened, which does not mean that another process holds it.
 		if _, other := errors.AsType[*fs.PathError](err); other {
 			return err
 		}
@@ -115,6 +116,7 @@ func (b *Backend) open() (err error) {
 	if err := b.mark.read(); err != nil {
 		return err
 	}
+	// A Link sees only the file system of the operating system.
 	if b.cfg.FS == vfs.Default {
 		b.link, err = disk.NewLink(b.cfg.FS.PathJoin(b.cfg.Dir, highWaterFile))
 		if err != nil {
@@ -125,6 +127,8 @@ func (b *Backend) open() (err error) {
 	if capacity := b.Space().CapacityBytes; capacity > 0 {
 		b.reserve = min(capacity/4, maxReserveBytes)
 	}
+	// Opening a damaged database for writing could delete files, so it is first checked read-only.
+	// Before the first write there may be no database to check.
 	if b.mark.isSet() {
 		if err := b.verify(); err != nil {
 			return err
@@ -358,12 +362,14 @@ func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
 // BeginWrite implements store.Overlapper. Pebble appends batches to its WAL in order, so a synced one implies
 // all earlier ones.
 func (b *Backend) BeginWrite(ctx context.Context, changes *store.Batch) (awaitSync func() error, err error) {
+	// The caller reuses changes as soon as BeginWrite returns, while the write may go on.
 	ops, isBulk, liveBytes := changes.Ops, changes.IsBulk, changes.LiveBytes
 	count := b.mark.next()
 	results := make(chan error, 2) // nil once the batch has its place, and then the result of the write
 	b.start(func() (err error) {
 		if isBulk {
 			err = b.ingest(ops, count)
+			// An ingestion has its place in the order of writes only once it is complete.
 			results <- err
 		} else {
 			err = b.commit(ops, count, results)
@@ -403,6 +409,7 @@ func (b *Backend) commit(ops []store.Op, count writeCount, applied chan<- error)
 		}
 	}
 	batch.Merge(writeCountKey, count.encode(), nil)
+	// The next ingestion overlaps this batch in the count of writes, so it must flush first.
 	b.writer.needsFlush = true
 	// DB.Apply would call Fatalf if the sync of the WAL fails.
 	if err := b.db.ApplyNoSyncWait(batch, pebble.Sync); err != nil {

@@ -64,6 +64,8 @@ func (s *Backend) apply(ctx context.Context, c *pgx.Conn, all changes) error {
 	held, added := false, int64(0)
 	q := &pgx.Batch{}
 	q.Queue("BEGIN")
+	// This finds no row if another process has taken over, if an earlier attempt of this write has
+	// committed, or if the database has lost writes.
 	q.Queue(s.sql.fence, s.session, s.applied.Load()).Query(func(rows pgx.Rows) error {
 		held = rows.Next()
 		rows.Close()
@@ -86,6 +88,7 @@ func (s *Backend) apply(ctx context.Context, c *pgx.Conn, all changes) error {
 	if !held { // the other results mean nothing: this batch may have been written already
 		return s.fenced(ctx, c)
 	}
+	// The commit needs a second exchange, because it depends on the result of the fencing check.
 	q = &pgx.Batch{}
 	q.Queue(s.sql.finish, s.applied.Load()+1, added)
 	q.Queue("COMMIT").Exec(func(tag pgconn.CommandTag) error {

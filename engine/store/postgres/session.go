@@ -48,6 +48,7 @@ func (s *Backend) do(ctx context.Context, p pool, f func(context.Context, *pgx.C
 	case conn = <-p:
 		defer func() { p <- conn }()
 	case <-ctx.Done():
+		// The loop returns the reason before it would use a connection.
 	}
 	began := time.Now()
 	for tries := 1; ; tries++ {
@@ -62,6 +63,7 @@ func (s *Backend) do(ctx context.Context, p pool, f func(context.Context, *pgx.C
 			return nil
 		}
 		if ctx.Err() != nil {
+			// The cancellation may have caused err. The next iteration returns its reason instead.
 			continue
 		}
 		if !passes(err) {

@@ -104,6 +104,7 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ protocol.Result, err error) 
 	e.Call = c
 	e.handler, _ = ctx.Value(HandlerKey{}).(Handler)
 	e.IsFromActor = e.handler != nil
+	// A handler does not wait for a one-way call, so that call cannot cause a deadlock.
 	if e.handler != nil && !e.OneWay {
 		e.Path, err = e.handler.CallChain(e.Key)
 		if err != nil {
@@ -113,10 +114,13 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ protocol.Result, err error) 
 	if why := e.optionProblem(); why != "" {
 		return e.result, x.notSent(rpc.ErrRejected, &e.Call, "%s", why)
 	}
+	// All attempts share one request ID, so that the owner runs only one of them. A one-way call
+	// is not repeated once it may have run.
 	if e.Idempotent && !e.OneWay && !e.IsDeduplicated() {
 		session := &x.sessions[maphash.String(seed, e.Key.Name)%uint64(len(x.sessions))]
 		e.RequestID, e.AckedSeq = session.Begin()
 		e.ownsKey = true
+		// Only after the last attempt may the owner drop the request from its dedup table.
 		defer session.End(e.RequestID)
 	}
 	if len(x.Outgoing) == 0 {
@@ -179,9 +183,13 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			defer done()
 		}
 		if unknown {
+			// The lost attempt may still arrive, so the owner must record the outcome of the next
+			// one. A read may run twice.
 			e.IsRepeat = !e.ReadOnly
+			// The call's age tells the owner whether its dedup table may have evicted an attempt.
 			e.First = cmp.Or(e.First, began)
 		} else {
+			// This attempt has not run. The key may be moving or busy, so give it time.
 			syncx.Sleep(ctx, min(retryBackoff.Delay(try), time.Until(deadline)))
 		}
 		if ctx.Err() != nil || time.Until(deadline) <= 0 {

@@ -109,12 +109,14 @@ func (w *informer) run(ctx context.Context) (err error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, stop := context.WithCancel(ctx)
+	// This runs before wg.Wait, which would otherwise wait for the pollers for ever.
 	defer stop()
 	w.timer = time.NewTimer(retryInterval) // the first listing waits that long for the pollers
 	defer w.timer.Stop()
 	progress := time.NewTicker(watchTimeout)
 	defer progress.Stop()
 	for err == nil {
+		// Members join while the watch runs, and any of them may come to own a watched key.
 		placement := w.s.Placement()
 		for _, m := range placement.Members {
 			if _, isRunning := w.pollers[m.ID]; !isRunning && mayOwn(placement, m.ID) {
@@ -129,6 +131,7 @@ func (w *informer) run(ctx context.Context) (err error) {
 			err = w.listPage(ctx)
 		case <-progress.C:
 			w.prune()
+			// A progress notification would tell the consumer that a stale view is up to date.
 			if w.hasSynced && !w.isStale {
 				err = w.emit(PageEvent{})
 			}
@@ -148,6 +151,7 @@ func (w *informer) poll(ctx context.Context, id string) {
 	for wasDown := false; ; {
 		placement := w.s.Placement()
 		m, _ := placement.Member(id)
+		// If the member no longer owns keys, poll it once more. The gap below covers the rest.
 		p := polled{member: id, isLast: !mayOwn(placement, id)}
 		wait, done := context.WithTimeout(ctx, watchTimeout)
 		r, err := w.s.Do(wait, changesCall(w.prefix, id, after))
@@ -161,6 +165,7 @@ func (w *informer) poll(ctx context.Context, id string) {
 		// A member that cannot be polled may still commit. Once it is marked down, one more listing is enough.
 		p.HasGap = p.HasGap || p.isLast || err != nil && !wasDown
 		p.at = time.Now()
+		// After an error, this is the zero cursor, so the next answer reports a gap too.
 		after = p.Next
 		wasDown = err != nil && m.Down
 		select {
@@ -168,6 +173,7 @@ func (w *informer) poll(ctx context.Context, id string) {
 		case <-ctx.Done():
 			return
 		}
+		// Sleep fails only if ctx has ended.
 		if p.isLast || err != nil && !syncx.Sleep(ctx, retryInterval) || len(p.Changes) > 0 && !syncx.Sleep(ctx, pollInterval) {
 			return
 		}
@@ -191,11 +197,14 @@ func (w *informer) apply(ctx context.Context, p *polled) error {
 			w.noteGap()
 			return nil
 		case !old.stamp.Less(c.Stamp):
+			// A listing, or the poll of another owner, has already brought this state or a newer one.
 		case c.Pages == nil || isKnown && old.stamp.IsZero(): // the change may be older than the delete
+			// Only a read can tell the state. A large one is published without its pages.
 			err = w.read(ctx, c.Key)
 		default:
 			err = w.set(c.Key, c.Stamp, c.Pages)
 		}
+		// A transient error must not end the watch. A listing finds the changes that are skipped.
 		if mayRepeat(err) {
 			w.noteGap()
 			return nil

@@ -68,6 +68,7 @@ func (x *Caller) Validate(c *Call) error {
 	maximum := protocol.MaxStateBytes
 	switch {
 	case protocol.MethodOf(c.Method).CarriesWholeKey:
+		// A restore, for example, carries a key's messages and outcomes besides its state.
 		maximum = protocol.MaxKeyBytes
 	case IsScan(c.Method):
 		maximum = maxScanBytes
@@ -80,6 +81,7 @@ func (x *Caller) Validate(c *Call) error {
 	case IsScan(c.Method) && name > protocol.DefaultName:
 		return bad("the prefix has %d bytes; at most %d are allowed", name, protocol.DefaultName)
 	case name == 0 && !IsScan(c.Method) || name > protocol.DefaultName:
+		// The name of a scan is a prefix, which may be empty.
 		return bad("key of type %q has %d bytes; 1 to %d are allowed", c.Key.Type, name, protocol.DefaultName)
 	case c.Method == "" || len(c.Method) > MaxMethodBytes:
 		return bad("the name of a method has 1 to %d bytes, not %d", MaxMethodBytes, len(c.Method))

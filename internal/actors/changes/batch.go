@@ -55,6 +55,7 @@ func encode(c *protocol.Committed) []byte {
 	}
 	b = binenc.Append(b, c.Stamp.Epoch.Member)
 	if !c.HasPages || size > maxStateBytes {
+		// Without pages, the watcher reads the state from the replicas.
 		return append(b, 0)
 	}
 	b = binenc.AppendNumber(append(b, 1), uint64(count))

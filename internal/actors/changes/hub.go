@@ -214,6 +214,7 @@ func (h *Hub) collect(prefix protocol.Key, after Cursor, mayWait bool) (parts []
 	l.polled = now
 	switch {
 	case after.Log != l.id || after.Seq < l.dropped || after.Seq > l.last:
+		// The cursor is not of this log, or changes after it were trimmed. Report a gap.
 		return [][]byte{append(Cursor{l.id, l.last}.Append(nil), 1)}, l, nil
 	case after.Seq == l.last && mayWait:
 		l.waiting++
@@ -222,10 +223,12 @@ func (h *Hub) collect(prefix protocol.Key, after Cursor, mayWait bool) (parts []
 		}
 		return nil, l, l.changed
 	}
+	// Search from the end, because a watcher usually lacks only the newest entries.
 	var first *list.Element
 	for at := l.entries.Back(); at != nil && at.Value.(*entry).seq > after.Seq; at = at.Prev() {
 		first = at
 	}
+	// The first part has the next cursor, which is known only once the answer is full.
 	parts = [][]byte{nil}
 	for at, size := first, 0; at != nil && size < maxAnswerBytes; at = at.Next() {
 		e := at.Value.(*entry)

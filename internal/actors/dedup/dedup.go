@@ -130,9 +130,11 @@ func Load(e *protocol.Execute, answers int) *Table {
 			}
 		} else {
 			w.unparsable = append(w.unparsable, name)
+			// The failed parse may have overwritten the cached records.
 			w.newest = w.newest[:0]
 		}
 	}
+	// The key's clock continues from its newest request, whichever member has run that.
 	w.offset = newest - e.Since
 	return w
 }
@@ -337,6 +339,7 @@ func (w *Table) nextPage(state protocol.Pages) (p *requestPage, data, epoch []by
 		defer w.dropNewest()
 		rs := w.unacked(p, w.newest)
 		if len(rs) < p.requests {
+			// Encode the rest again, because a record may inherit its epoch from a dropped one.
 			data = nil
 			for i := range rs {
 				data = appendRecord(data, &rs[i], epoch)
@@ -350,6 +353,7 @@ func (w *Table) nextPage(state protocol.Pages) (p *requestPage, data, epoch []by
 			}
 			return p, data, epoch
 		}
+		// The page is full and is not rewritten, so it keeps its acknowledged requests.
 		next = p.first + uint64(p.requests)
 	}
 	w.pages = append(w.pages, requestPage{name: pageName(next), first: next})

@@ -4,7 +4,7 @@
 // # Automatic retries
 //
 // A caller numbers its requests in a [Session]. Each key records outcomes in a [Table]: those of all
-// requests that have changed it, and those of all repeats. It forgets them after some seconds.
+// requests that have changed it, and those of all repeats. It evicts them after some seconds.
 //
 // # Idempotency keys
 //

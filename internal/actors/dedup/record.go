@@ -106,6 +106,7 @@ func parseRecords(rs []record, data []byte) ([]record, bool) {
 			x.acked = number - r.Number()
 		}
 		if x.flags&flagEpoch != 0 {
+			// The epoch stays encoded. The following records inherit it unless they have their own.
 			before := r.Rest()
 			r.Number()
 			r.Number()

@@ -136,6 +136,7 @@ func Update(e *protocol.Execute, x *protocol.Executed) {
 	at, onlyExpired := protocol.DueTime(e.State)
 	old, times := Wall(at), map[string]Wall{}
 	if !isExact {
+		// The old time is no later than that of any page, so it stands in for them and saves a scan.
 		times[protocol.DuePage] = old
 	} else {
 		for _, prefix := range timedPrefixes {
@@ -146,6 +147,7 @@ func Update(e *protocol.Execute, x *protocol.Executed) {
 	}
 	for _, ch := range x.Changes {
 		if ch.Name == "" {
+			// A delete removes only the state. Delayed messages, dead letters and outcomes stay due.
 			maps.DeleteFunc(times, func(page string, _ Wall) bool { return protocol.IsStatePage(page) })
 		} else if isTimed(ch.Name) {
 			times[ch.Name] = At(ch.Name, ch.Data)

@@ -44,6 +44,7 @@ func checkValue(c Codec, v reflect.Value, left int) error {
 	}
 	switch v.Kind() {
 	case reflect.Pointer:
+		// Codecs add no level for a pointer. But a cycle of nothing but pointers must end too.
 		if v.Type().Elem().Kind() != reflect.Pointer { // a pointer counts as a level only if it points to a pointer
 			left++
 		}

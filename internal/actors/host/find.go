@@ -78,6 +78,7 @@ func (d *Type) Get(ctx context.Context, a calls.Holder, x *Index, value string) 
 	const maxQueries = 3
 	for range maxQueries {
 		var hits []Hit
+		// A key from before the index may have the value too, but it belongs to the one with the claim.
 		for h, err := range d.Find(ctx, a, FindQuery{Index: x, From: value, To: value, skipsDuplicates: true}) {
 			if err != nil {
 				return Hit{}, err

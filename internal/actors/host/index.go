@@ -105,6 +105,7 @@ type indexUpdate struct {
 // state already has never fails a turn, whether it comes from Migrate, a restore or the time before the index.
 // No caller could do anything about it, and the key would be unusable. The key is marked as failed instead.
 func (i *instance) updateIndexes(ctx context.Context, st *state, e *protocol.Execute, x *protocol.Executed) error {
+	// A delete removes the index pages together with all others.
 	if len(i.d.indexes) == 0 && !e.State.HasPrefix(indexPages) || due.Deletes(x.Changes) {
 		return nil
 	}
@@ -123,6 +124,7 @@ func (i *instance) updateIndexes(ctx context.Context, st *state, e *protocol.Exe
 		}
 		set += mark + "/"
 	}
+	// The marks are the name of a page. If obsolete has that name, they are stored already.
 	if set != protocol.IndexSetPrefix && !u.obsolete[set] {
 		x.Changes = append(x.Changes, protocol.Change{Name: set})
 	}
@@ -143,6 +145,8 @@ func (u *indexUpdate) addTerms(ctx context.Context, index *Index) (string, error
 	}
 	values, err := u.i.valuesOf(index, u.st)
 	if err != nil {
+		// The turn fails only if it has caused the error or adds a value. If the stored state has the
+		// same problem, failing every turn would make the key unusable.
 		if _, storedErr := storedValues(); storedErr == nil || slices.ContainsFunc(values, isNew) {
 			return "", err
 		}
@@ -158,11 +162,13 @@ func (u *indexUpdate) addTerms(ctx context.Context, index *Index) (string, error
 		if err == nil {
 			continue
 		}
+		// Only a new value may fail the turn. The caller can do nothing about a stored one.
 		if isNew(value) {
 			return "", err
 		}
 		u.i.h.noteIndexProblem(u.i.key, index, err.Error()) // it names no value
 		if code := u.i.d.CodeOf(err); code == protocol.AppInvalid || code == protocol.AppDuplicate {
+			// The problem may last. With this mark, the key does not keep the index from being ready.
 			prefix = protocol.FailedPrefix
 		} else { // the claim is unavailable; without the suffix, BuildIndexes will try again
 			mark = strings.TrimSuffix(mark, protocol.ClaimedSuffix)

@@ -55,6 +55,7 @@ func (h *Host) BuildIndexes(ctx context.Context, copies CopyLister, counter Inde
 				continue
 			}
 			scanning := h.buildIndexes(ctx, copies, d, missing, failed)
+			// A scan reads all keys of the type, so the pause grows with its duration.
 			pause += rebuildPause + rebuildCost*scanning
 			if len(failed) > 0 {
 				nextRetry[d] = time.Now().Add(migrateInterval + pausePerScan*scanning)

@@ -154,10 +154,12 @@ func (d *Type) convert(base protocol.Pages, schemaVersion int) (*state, []protoc
 				"pass a struct with that field to PreviousState.Read, even to discard it", name)
 		}
 	}
+	// Handlers go on using this state, and their writes must preserve unknown fields as usual.
 	s.keepUnknownFields()
 	s.noUnknown = map[string]bool{}
 	// What Migrate has read and the new struct lacks is obsolete. Pages that it has not read stay.
 	for _, f := range old.read {
+		// Otherwise takeChanges would preserve the old struct's fields as unknown ones.
 		s.noUnknown[f.name] = true
 		for p := range base.Each() {
 			storesPage := func(x field) bool { return x.has(p.Name) }
@@ -173,6 +175,7 @@ func (d *Type) convert(base protocol.Pages, schemaVersion int) (*state, []protoc
 	slices.Sort(obsolete)
 	for _, name := range slices.Compact(obsolete) {
 		isRewritten := slices.ContainsFunc(changes, func(ch protocol.Change) bool { return ch.Name == name })
+		// The new state may use the same page name, and a delete would remove its new value.
 		if !isRewritten {
 			ch := protocol.Change{Name: name, Delete: true}
 			changes = append(changes, ch)

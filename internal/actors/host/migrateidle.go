@@ -50,6 +50,7 @@ func (h *Host) MigrateIdle(ctx context.Context, copies CopyLister) {
 			var found int64
 			err := h.eachInShare(ctx, copies, d, d.isOld, func(string) { found++ })
 			if err == nil { // a failed scan counts too few keys; the next round repeats it
+				// A scan reads all keys of the type, so the pause grows with its duration.
 				pause += pausePerScan * time.Since(began)
 				h.migrateType(ctx, copies, d, found)
 			}

@@ -17,6 +17,7 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 	page, now := dedup.OutcomePage(e.IdempotencyKey), h.Now()
 	data, _ := e.State.Data(page)
 	outcome := dedup.Outcome(data)
+	// The outcome may have moved to its record. Without reading that, the call could run twice.
 	if outcome.ExpiresAt() <= now && dedup.MayHaveRecords(e.State, now) {
 		found := h.takeLookup(a.activation(e), e, page)
 		if found == nil {
@@ -30,8 +31,10 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 	}
 	switch {
 	case now < outcome.ExpiresAt():
+		// This comes before the refusals below, which tell the caller that the call has never run.
 		return h.interceptDuplicate(h.incomingContext(e), e, outcome.Repeat(e))
 	case e.IsRepeatOnly:
+		// The sender could not decode the message, so the call may be answered but must not run.
 		return h.interceptDuplicate(h.incomingContext(e), e,
 			failed(e, protocol.Errorf(protocol.AppBadBody, "the message for %s of %s cannot be decoded", e.Method, e.Key)))
 	case e.Delivery.Paused: // the outcome may be in a snapshot that is being restored

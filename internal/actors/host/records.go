@@ -114,6 +114,7 @@ type writtenRecord struct {
 func (m *move) step() (isDone bool) {
 	r, err := m.h.ask(m.h.ctx, m.actor, protocol.MoveOutcomesMethod, dedup.AppendMoving(nil, m.saved...))
 	if err != nil {
+		// m.saved stays, so the next step asks for its removal again.
 		syncx.Sleep(m.h.ctx, batchWait)
 		return false
 	}
@@ -121,8 +122,10 @@ func (m *move) step() (isDone bool) {
 		return true
 	}
 	m.saved = nil
+	// The removal may have made room for the calls that were postponed.
 	m.h.continueCallsOf(m.actor, "")
 	for _, outcome := range dedup.ParseMoving(r.Body) {
+		// The record needs the actor's placement version to keep snapshots consistent.
 		outcome.Version = r.Version
 		m.startWrite(outcome)
 	}
@@ -225,6 +228,8 @@ func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string) *foun
 	actor, idempotencyKey := e.Key, e.IdempotencyKey
 	h.goUnlessClosed(func() {
 		found := h.readRecord(ctx, dedup.RecordKey(actor, page))
+		// This comes before continueCallsOf. Otherwise the call could be postponed again, and nothing
+		// would continue it.
 		l.found.Store(found)
 		context.AfterFunc(ctx, func() { // the call has taken the result, or the result is too old
 			all.byPage.CompareAndDelete(page, l)

@@ -57,6 +57,7 @@ func (t *Turn) setReminder(m *Method, name string, r messages.Reminder) error {
 	return t.mutate(fmt.Sprintf("reminder %q", name), t.onSuccess(func() []protocol.Change {
 		old := t.reminder(name)
 		isSameSchedule := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone
+		// Another version of the program may have encoded the same message differently.
 		isSameCron := isSameSchedule && r.Method == old.Method &&
 			(bytes.Equal(r.Body, old.Body) || bytes.Equal(r.Body, m.reencode(old.Body)))
 		// Keep the stored reminder, with the count of its attempts. Replace it only if it is planned

@@ -99,7 +99,10 @@ func (s *shape) addValue(path string, t reflect.Type, enclosing []reflect.Type) 
 	}
 	kind := kindOf(codec, t)
 	s.add(path, kind)
+	// The cluster version covers the types of the library. Its generic types may contain those of the
+	// application, so they are still visited.
 	isOfLibrary := s.library != "" && t.PkgPath() == s.library && !strings.Contains(t.Name(), "[")
+	// The fields are stored in the placement, whose size the limit on the depth bounds.
 	if isOfLibrary || slices.Contains(enclosing, t) || countStructs(enclosing) >= maxShapeDepth {
 		return
 	}
@@ -161,6 +164,7 @@ func hashDeclaration(c Codec, t reflect.Type) uint64 {
 			return
 		}
 		numbers[t] = len(numbers)
+		// The rules of such an encoding are not known, so any field and any tag may affect it.
 		isOpaque := hasOwnEncoding(baseCodec(c), t) || baseCodec(c) == nil || encodesNatively(c, t)
 		fmt.Fprintln(hash, t.Kind(), isOpaque)
 		switch t.Kind() {
@@ -175,6 +179,7 @@ func hashDeclaration(c Codec, t reflect.Type) uint64 {
 					add(f.Type)
 				}
 			}
+			// Otherwise moving a field out of the end of a nested struct would keep the hash.
 			fmt.Fprintln(hash, "end")
 		case reflect.Map:
 			add(t.Key())

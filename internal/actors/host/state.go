@@ -76,6 +76,8 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		}
 		seen[x.name] = f.Name
 		pageType := f.Type // what one page holds; nil for the bytes of a Blob
+		// A struct that embeds a container implements anyContainer too. Stored as a container, it would
+		// lose its other fields.
 		if c, ok := reflect.New(f.Type).Interface().(anyContainer); ok && isOnlyContainer(f.Type) {
 			x.isContainer = true
 			x.elem = c.elem()
@@ -410,6 +412,7 @@ func (s *state) takeChanges(out []protocol.Change) ([]protocol.Change, error) {
 			out = s.takeContainer(out, i)
 		}
 	}
+	// s.base lacks these changes until rebase, and reads and undo must see them before that.
 	s.recent.add(out)
 	s.last.Set(s.ptr.Elem())
 	return out, nil
@@ -444,6 +447,7 @@ func (s *state) takeField(f field, v reflect.Value) (ch protocol.Change, changed
 		s.noUnknown[f.name] = !hasUnknown // later writes can then skip the merge
 		b = merged
 	}
+	// Only now is it certain that removing the page loses no unknown field.
 	if v.IsZero() && !hasUnknown {
 		return protocol.Change{Name: f.name, Delete: true}, wasStored, nil
 	}

@@ -95,6 +95,8 @@ func (d *Type) Init() Ref {
 	}
 	d.checkErrors()
 	if !d.isDerived {
+		// Each type needs this, because indexes are defined after Init, and another member's program may
+		// have a unique one.
 		d.claims = newClaimType(d)
 	}
 	return Ref{d}

@@ -140,6 +140,7 @@ func structProblem(c Codec, t reflect.Type, enclosing []reflect.Type) string {
 			return fmt.Sprintf("field %s of %s: %s", f.Name, t, why)
 		}
 	}
+	// A struct without any fields, such as actor.None, has nothing to lose.
 	if !hasEncodedField && t.NumField() > 0 {
 		hint := ""
 		if c != JSON && encodesItself(JSON, t) {
@@ -160,6 +161,7 @@ func structProblem(c Codec, t reflect.Type, enclosing []reflect.Type) string {
 func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, duplicate string) {
 	fields = map[string]reflect.Type{}
 	seen := map[reflect.Type]bool{}
+	// The walk is breadth-first, so a field gets its name before those that it shadows.
 	for level := []reflect.Type{t}; len(level) > 0; {
 		var deeper []reflect.Type
 		names := map[string]reflect.Type{}

@@ -65,6 +65,8 @@ func newClaimType(of *Type) *Type {
 	}
 	d.DefineInternal(releaseMethod, func(ctx context.Context, state any, token []byte) error {
 		if c := state.(*claim); c.Token != "" && c.Token != string(token) {
+			// The claim was written again since, so it may be in use. But the commit that followed may have
+			// failed, and then no release has the new token.
 			return verifyLater(ctx)
 		}
 		Current(ctx).Delete()
@@ -72,6 +74,9 @@ func newClaimType(of *Type) *Type {
 	})
 	d.DefineInternal(claimMethod, nil).Handle = func(ctx context.Context, state any, body []byte) (_ []byte, err error) {
 		c := state.(*claim)
+		// Another key may take over only with the current token, which it sends after the holder has
+		// denied having the value. Each write sets a new token, so an older denial or release cannot
+		// undo it.
 		if want := parseClaim(body); c.Holder == "" || c.Holder == want.Holder || c.Token == want.Token {
 			*c, err = claim{want.Holder, strconv.FormatUint(rand.Uint64(), 36)}, verifyLater(ctx)
 		}
@@ -97,6 +102,7 @@ func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byt
 	if t.received == nil && len(t.e.Delivery.Snapshots) > 0 {
 		i.h.withEndpoint(i.act, func(p *endpoint) { isSaved = p.RequirePreImages(t.e) })
 	}
+	// Otherwise a snapshot could have the value both in this key and in the one that gave it up.
 	if !isSaved {
 		return nil, protocol.Errorf(protocol.AppRetry, "%s is being saved for a snapshot", i.key)
 	}
@@ -117,6 +123,7 @@ func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byt
 		case holds:
 			return nil, duplicateError(i.key, index)
 		}
+		// The claim is stale. The token replaces it only if no handler has written it again meanwhile.
 		want.Token = have.Token
 	}
 }

@@ -240,6 +240,7 @@ func (f *fieldMerger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool)
 		g.before = append(g.before, i)
 	}
 	for i, data := range after {
+		// This program has encoded the new elements, so they have only known fields.
 		if g := groups[string(data)]; g != nil {
 			g.after = append(g.after, i)
 		}

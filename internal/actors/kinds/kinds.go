@@ -64,6 +64,7 @@ func kv(state protocol.Pages, method string, body []byte) ([]byte, []protocol.Ch
 		}
 		have := ""
 		if ok {
+			// Use the page's stamp. That of the key also changes with each new activation.
 			have = p.Stamp.String()
 		}
 		if have != expect {

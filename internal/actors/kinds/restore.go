@@ -87,6 +87,7 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 			hasWork := protocol.IsActive(saved) || hasMessages || saved.HasPrefix(protocol.MessagePrefix)
 			x.Stop = e.Seq != 1 || hasWork
 		} else {
+			// The state is unchanged, so an activation that was already running can go on.
 			x.Stop = e.First
 		}
 		x.Reason = "restored"
@@ -103,8 +104,10 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 	case isEqual(e.State, pages, overwrite):
 		return done(Same)
 	case !overwrite && (e.State.HasState() || hasMessages && !saved.HasState()):
+		// If neither has a state, only the messages differ, and the key's own are the newer ones.
 		return done(Kept)
 	case isDryRun && overwrite && (e.State.HasState() || hasMessages):
+		// This is how a dry run reports what would be overwritten; see RestoreOptions.DryRun.
 		return done(Kept)
 	case isDryRun:
 		return done(Written)
@@ -113,18 +116,22 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 	if hasMessages && !overwrite { // the key was deleted, and its messages are newer than the saved ones
 		pages = slices.DeleteFunc(slices.Clone(pages), isMessagePage)
 	} else {
+		// Messages outlive a delete of the state, so each has to be removed.
 		for p := range e.State.Under(protocol.MessagePrefix, "") {
 			x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Delete: true})
 		}
 	}
 	for _, p := range pages {
+		// due.Update computes the wake-up time from the pages that the key ends up with.
 		if p.Name != protocol.DuePage {
 			x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Data: p.Data})
 		}
 	}
+	// The key keeps its current terms, which the delete above would remove.
 	for p := range e.State.Under(protocol.TermPrefix, "") {
 		x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Data: p.Data})
 	}
+	// Otherwise the actor would issue the same fencing tokens again.
 	if last := LastToken(e.State); last > LastToken(saved) {
 		x.Changes = append(x.Changes, TokenChange(last))
 	}

@@ -77,6 +77,7 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 		return answer(e, appendPages(nil, e.State))
 	case opExplain:
 		var c cursor
+		// The cursor has the attempts of only one message. It may have moved on to another.
 		if data, _ := e.State.Data(cursorPage(b.Peer.Key)); !decode(data, &c) || c.Next.ID != b.ID || c.Next.Error == "" {
 			return answer(e, nil)
 		}
@@ -91,6 +92,7 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 		}
 		out.remove(page)
 		if b.Op == opRetry {
+			// Both fields describe the failure. A time in the future would also delay the message.
 			m.At = 0
 			m.Error = ""
 			out.Send(m)
@@ -100,6 +102,7 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 			if m, _ := Parse(page.Name, page.Data); protocol.IsInternal(m.OnFailure) { // a workflow step waits for the outcome
 				out.finish(page.Name, &m, &discarded)
 			} else {
+				// It may have run, so OnFailure must not undo it.
 				out.remove(page.Name)
 			}
 		}

@@ -6,8 +6,8 @@ import (
 )
 
 // Endpoint delivers durable messages for one activation: it hands out the key's outgoing messages,
-// and fetches and runs its incoming ones. The runner passes it the requests for which Handles is
-// true. After each call of Run or Call.Answered, the runner sends the requests that TakeCalls
+// and fetches and runs its incoming ones. The runner passes it the requests of the delivery
+// protocol. After each call of Run or Call.Answered, the runner sends the requests that TakeCalls
 // returns. The zero value is ready to use. An Endpoint is not safe for concurrent use.
 type Endpoint struct {
 	key       protocol.Key

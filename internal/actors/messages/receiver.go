@@ -151,12 +151,15 @@ func (q *stepRequest) code(c *coder) {
 
 func (p *Endpoint) takeStep(s *session, t *step) {
 	s.steps++
+	// With a new token, a delayed call of an earlier step runs nothing (rule 1).
 	t.token, t.began, t.next, s.step = fmt.Sprint(s.id, " ", s.steps), 0, thenEnd, t
 	p.call(protocol.Request{Key: p.key, Method: protocol.DeliverMethod,
 		Body: encode(&stepRequest{peer{s.from}, t.token})}, func(r *protocol.Result) {
 		s.step = nil
 		switch {
 		case r.Code != protocol.CodeOK:
+			// s.cursor may not be committed, so it must not be acknowledged (rule 2). A later
+			// session reads the cursor again.
 			p.end(s)
 		case t.next == thenRepeat:
 			p.takeStep(s, t)
@@ -169,6 +172,8 @@ func (p *Endpoint) takeStep(s *session, t *step) {
 				}
 			})
 		case t.next == thenFetch || s.notified && !s.hasCursor:
+			// The answer has waited for the commit, so the next fetch may acknowledge the cursor.
+			// If the step has dropped it, a notification means that new messages may be waiting.
 			s.version = r.Version
 			s.isVerified = true
 			p.schedule(s)
@@ -195,21 +200,27 @@ func (p *Endpoint) deliver(e *protocol.Execute, env Env) *protocol.Executed {
 	}
 	switch {
 	case t.isRead:
+		// This state may not be committed yet, but the answer waits until it is (rule 2).
 		s.cursor = c
 		s.hasCursor = hasCursor
 		t.next = thenFetch
 		return answer(e, nil)
 	case c.Last != s.cursor.Last || !MayStep(e, s.version): // rule 1
+		// A batch that was fetched with another cursor may have run already. A step that MayStep
+		// forbids would make a snapshot or a restore inconsistent.
 		return fail(e, protocol.AppUnavailable, "%s cannot run messages of %s at version %d", e.Key, s.from, e.Version)
 	case !p.hasPreImages(e):
+		// A running snapshot must get the state from before this step.
 		p.savePreImages(e)
 		t.next = thenSave
 		return answer(e, nil)
 	case len(t.Messages) == 0:
+		// The sender has answered a fetch that acknowledges the cursor, so it can go (rule 4).
 		s.cursor = cursor{}
 		s.hasCursor = false
 		return answer(e, nil, protocol.Change{Name: page, Delete: true})
 	case c.Next.ID == t.Messages[0].ID && c.Next.isBackingOff(env.Now):
+		// Later messages must not overtake this one. The session ends, and resume starts another.
 		s.notified = false
 		return answer(e, nil)
 	}
@@ -227,6 +238,8 @@ func (p *Endpoint) deliver(e *protocol.Execute, env Env) *protocol.Executed {
 	out := answer(e, nil, append(x.Changes, protocol.Change{Name: page, Data: data})...)
 	out.Stop = x.Stop
 	out.Reason = x.Reason
+	// Run the next message without waiting for this commit, unless this one has to be tried
+	// again. The limits keep the cursor small, and other calls of the key from waiting long.
 	out.Again = len(t.Messages) > 0 && !x.Stop && c.Next.ID == "" && len(data) < maxBatchBytes && e.Now-t.began < maxBatchTime
 	return out
 }
@@ -236,16 +249,20 @@ func (p *Endpoint) deliver(e *protocol.Execute, env Env) *protocol.Executed {
 // the actor.
 func (t *step) runNext(e *protocol.Execute, env Env, c *cursor) *protocol.Executed {
 	m, a := &t.Messages[0], &c.Next
+	// A first attempt is not recorded in advance, which saves a commit. If it kills the process,
+	// the sender marks the message as a redelivery.
 	isFirst := a.ID != m.ID && !t.IsRedelivery
 	if a.ID != m.ID {
 		*a = Attempts{ID: m.ID, Count: 1} // counts the first attempt, which is never committed in advance
 	}
 	var x *protocol.Executed
 	if m.Method == withdrawnMethod {
+		// It keeps its place in the queue, and fails without running; see Withdraw.
 		x = fail(e, m.CauseCode, "%s", m.Cause)
 	} else if !isFirst && !a.hasBegun(e) {
 		x = a.begin(e, env.Process, m.Method)
 		if x == nil {
+			// The count must be committed before the handler runs, so that takes another step.
 			t.next = thenRepeat
 			return answer(e, nil)
 		}
@@ -256,6 +273,7 @@ func (t *step) runNext(e *protocol.Execute, env Env, c *cursor) *protocol.Execut
 		maxAnswerBytes = MaxBodyBytes
 	}
 	if x == nil {
+		// A reply or a failure report already names its origin. Otherwise that is the sender.
 		m.Origin = cmp.Or(m.Origin, c.From)
 		q := protocol.Request{Key: e.Key, Method: m.Method, Body: bytes.Clone(m.Body), Metadata: m.Metadata, TTL: m.TTL,
 			IsExternal: m.IsExternal}
@@ -264,9 +282,11 @@ func (t *step) runNext(e *protocol.Execute, env Env, c *cursor) *protocol.Execut
 	t.next = thenFetch
 	again := a.end(x, verdict, env.Now)
 	env.Stats.noteAttempt(x.AppCode, again)
+	// For a retry, c.Last stays, so the sender keeps the message and later ones wait for it.
 	if again {
 		return x
 	}
+	// The sender takes a message without an outcome for a success that needs no reply.
 	if maxAnswerBytes > 0 || x.AppCode != 0 {
 		c.Outcomes = append(c.Outcomes, Outcome{ID: m.ID, AppCode: x.AppCode, Text: x.Text, Body: x.Body})
 	}

@@ -81,6 +81,7 @@ func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 	isExpired := due.IsExpired(e.State, func() due.Wall { return env.Now })
 	first := firstDue(e.State, env.Now)
 	if isExpired {
+		// Only the reminders that were planned before the expiry may still see the state.
 		first = firstBeforeExpiry(e.State)
 	}
 	if first == nil {
@@ -95,6 +96,8 @@ func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 		env.Stats.lateness.note(r.Planned, env.Now)
 		x, verdict = attempt(e, env.Actor, protocol.Request{Key: e.Key, Method: r.Method, Body: slices.Clone(r.Body)}, nil, 0)
 	} else if x = r.attempts.begin(e, env.Process, r.Method); x == nil {
+		// Commit the attempt before the handler runs, so that a crash is counted. The reminder stays
+		// due, so the core wakes the key again.
 		return answer(e, nil, r.Change(name))
 	}
 	again := r.attempts.end(x, verdict, env.Now)
@@ -106,6 +109,7 @@ func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 		if x.AppCode != 0 {
 			out.keepFailedReminder(r.message(e.Key, name), x.Text)
 		}
+		// A reminder that repeats goes on even if this run has failed.
 		r.Planned = next(&r, env.Now)
 		r.attempts = Attempts{}
 		if r.Planned == 0 && r.Cron != "" { // for example, only the member that set it knows the zone
@@ -114,6 +118,7 @@ func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 		}
 	}
 	if again && e.Check([]protocol.Change{r.Change(name)}).Code != protocol.CodeOK { // the key or a disk is full
+		// Without the text, the page does not grow, so the attempt can still be recorded.
 		r.attempts.Error = ""
 	}
 	if r.Planned == 0 {

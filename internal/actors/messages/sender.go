@@ -63,6 +63,7 @@ func (p *Endpoint) serveFetch(e *protocol.Execute, env Env) *protocol.Executed {
 	if !decode(e.Body, &f) {
 		return malformed(e)
 	}
+	// An acknowledged message is from the last batch, so it is among these if it is still queued.
 	var head []*protocol.Page
 	for page := range e.State.Under(queueOf(f.Receiver), "") {
 		head = append(head, page)
@@ -76,12 +77,16 @@ func (p *Endpoint) serveFetch(e *protocol.Execute, env Env) *protocol.Executed {
 	}
 	switch {
 	case e.Delivery.Paused || acked > 0 && !MayStep(e, f.Version):
+		// Only the removal is a delivery step. But during a pause, nothing could run anyway.
 		return fail(e, protocol.AppUnavailable, "%s cannot hand out messages at version %d", e.Key, e.Version)
 	case acked == 0:
+		// Nothing is acknowledged, or those messages have been removed already.
 		return answer(e, encode(p.nextBatch(e, &f, head)))
 	case !p.hasPreImages(e):
+		// A running snapshot must get the queue from before the removal.
 		p.savePreImages(e)
 		p.afterSaving(func(ok bool) {
+			// The failure below ends the receiver's session. A notification starts a new one.
 			if ok {
 				p.call(notification(p.key, f.Receiver), nil)
 			}
@@ -91,6 +96,7 @@ func (p *Endpoint) serveFetch(e *protocol.Execute, env Env) *protocol.Executed {
 	out := NewOutbox(e, env)
 	for _, page := range head[:acked] {
 		m, _ := Parse(page.Name, page.Data)
+		// The receiver sends no outcome for a success that needs no reply.
 		result := new(Outcome)
 		if i := slices.IndexFunc(f.Outcomes, func(o Outcome) bool { return o.ID == m.ID }); i >= 0 {
 			result = &f.Outcomes[i]
@@ -98,6 +104,7 @@ func (p *Endpoint) serveFetch(e *protocol.Execute, env Env) *protocol.Executed {
 		out.finish(page.Name, &m, result)
 	}
 	x := answer(e, nil, out.Take()...)
+	// The core executes the fetch again. It then finds nothing to remove, and returns the batch.
 	x.Again = true
 	return x
 }
@@ -116,6 +123,7 @@ func idOf(page *protocol.Page) string {
 func (p *Endpoint) nextBatch(e *protocol.Execute, f *fetch, head []*protocol.Page) *batch {
 	b := new(batch)
 	if len(head) == 0 {
+		// Positions begin again in an empty queue, so new messages would look like redeliveries.
 		delete(p.handedOut, f.Receiver)
 		if len(p.handedOut) == 0 {
 			p.handedOut = nil
@@ -124,11 +132,14 @@ func (p *Endpoint) nextBatch(e *protocol.Execute, f *fetch, head []*protocol.Pag
 	}
 	h := p.handedOutTo(e, f.Receiver, head)
 	if !f.Continues {
+		// The receiver may have tried any message of the last batch without recording it.
 		h.lost = max(h.lost, h.last)
 	}
 	size := 0
 	for i, page := range head {
 		_, position := splitQueuePage(page.Name)
+		// The first message is sent whatever its size. A redelivery goes alone, so that a crash is
+		// counted against the right message.
 		if i == 0 {
 			b.IsRedelivery = position <= h.lost
 		} else if b.IsRedelivery || f.OnlyOne || size >= maxBatchBytes || len(page.Data) >= maxBatchBytes {

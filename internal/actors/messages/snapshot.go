@@ -119,6 +119,7 @@ func (p *Endpoint) savePreImages(e *protocol.Execute) {
 	if x.isSaving {
 		return
 	}
+	// Pre-images are saved one at a time. The caller's next attempt finds any other that is missing.
 	snapshot := e.Delivery.Snapshots[slices.IndexFunc(e.Delivery.Snapshots, func(s uint64) bool { return !slices.Contains(x.saved, s) })]
 	done := func(r *protocol.Result) {
 		waiting := x.waiting
@@ -134,6 +135,7 @@ func (p *Endpoint) savePreImages(e *protocol.Execute) {
 	x.isSaving = true
 	p.call(controlRequest(p.key, &controlBody{Op: opReadPages, Version: snapshot}), func(r *protocol.Result) {
 		if r.Code != protocol.CodeOK {
+			// The waiting callers must learn of the failure, and a later one must be able to try again.
 			done(r)
 			return
 		}

@@ -39,6 +39,7 @@ func (c *Components) Of(t reflect.Type) *Schema {
 	}
 	if !composite || t.Name() == "" {
 		s := plain(t, c.Of)
+		// encoding/json writes a nil slice or map as null.
 		s.null = composite && (t.Kind() == reflect.Slice || t.Kind() == reflect.Map)
 		return s
 	}

@@ -156,6 +156,7 @@ func plain(t reflect.Type, of func(reflect.Type) *Schema) *Schema {
 			if f.quoted {
 				x = &Schema{Type: "string"}
 			}
+			// With omitempty or omitzero, a nil value is left out and not written as null.
 			x.null = x.null && !f.omitted
 			s.Properties = append(s.Properties, Property{f.name, x})
 			if !f.omitted && !isBehindPointer(t, f.Index) {

@@ -87,6 +87,7 @@ func Create(dir, caDir string, r Request) (Pair, error) {
 		URIs:    []*url.URL{name}, KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
 	if r.Role == transport.RoleMember {
+		// Only members accept connections.
 		c.ExtKeyUsage = append(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 		addHosts(c, append([]string{"localhost", "127.0.0.1", "::1"}, r.Hosts...))
 	}
@@ -154,9 +155,11 @@ func Renew(file, caDir string, lifetime time.Duration) error {
 	if _, err := create(c, next, &ca); err != nil {
 		return err
 	}
+	// Keep the modes, because a service may read the key through its group.
 	if err := errors.Join(os.Chmod(next.Key, key.Mode()), os.Chmod(next.Cert, cert.Mode())); err != nil {
 		return err
 	}
+	// The key comes first, because the repair above relies on that order.
 	if err := disk.Rename(next.Key, files.Key); err != nil {
 		return err
 	}
@@ -232,6 +235,7 @@ func create(c *x509.Certificate, files Pair, ca *tls.Certificate) (Pair, error) 
 		return files, err
 	}
 	if err := write(files.Cert, "CERTIFICATE", cert, 0o644); err != nil {
+		// write overwrites no file, so a key that is left behind would fail the next attempt.
 		return files, errors.Join(err, os.Remove(files.Key))
 	}
 	return files, disk.SyncDir(filepath.Dir(files.Key))

@@ -78,6 +78,7 @@ func (f *File) Agent() (Agent, error) {
 		Hosts: f.ACL.Hosts, Origins: f.ACL.Origins,
 	}
 	if a.Node.Membership.RemoveDownAfter == 0 {
+		// In the file, 0 means never. In chainmail.Config, it would select the default.
 		a.Node.Membership.RemoveDownAfter = -1
 	}
 	if p.err != nil {
@@ -169,6 +170,7 @@ func (f *File) checkAddresses() error {
 	if _, _, err := net.SplitHostPort(f.PublicAddr); err != nil && f.PublicAddr != "" {
 		return fmt.Errorf("public_addr is %q; write HOST:PORT, for example 127.0.0.1:8080", f.PublicAddr)
 	}
+	// A colon means a port, unless it is part of an IPv6 address.
 	if _, err := netip.ParseAddr(f.BindAddr); err != nil && strings.Contains(f.BindAddr, ":") {
 		return fmt.Errorf("bind_addr is %q; write a host name or an IP address, and the ports in ports.cluster and ports.http", f.BindAddr)
 	}
@@ -195,6 +197,7 @@ func (f *File) checkAddresses() error {
 			others++
 		}
 	}
+	// With bootstrap_expect = 1, the member forms the cluster alone and needs no other address.
 	if len(f.Server.RetryJoin) > 0 && others == 0 && f.Server.BootstrapExpect != 1 {
 		return fmt.Errorf("server.retry_join holds only this member (%s); add the address of another member", f.Server.RetryJoin[0])
 	}

@@ -237,6 +237,7 @@ func archive(t *testing.T, open Open) {
 	if bytes, err := s.ArchiveBytes(t.Context()); bytes == 0 || err != nil {
 		t.Errorf("got an archive of %d bytes and %v, want some bytes", bytes, err)
 	}
+	// The second deletion finds no archive, and must succeed too.
 	for range 2 {
 		err := s.DeleteArchive(t.Context())
 		if bytes, sizeErr := s.ArchiveBytes(t.Context()); bytes != 0 || errors.Join(err, sizeErr) != nil {
