@@ -7,7 +7,7 @@ import (
 
 // baselineCommit is the git commit from which upgrade tests start. Until the first release, move it
 // whenever a format changes. Afterwards it is the commit of the latest release.
-const baselineCommit = "c1d53ef95a32"
+const baselineCommit = "927fc83fb372"
 
 // CheckOutBaseline extracts the source of the baseline commit into dir, for upgrade tests: the given
 // paths, or the whole tree if there are none.
