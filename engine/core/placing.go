@@ -206,14 +206,6 @@ func (c *cluster) refuse(to string, id uint64, code protocol.Code, text string) 
 	c.send(to, &protocol.Answer{ID: id, Result: c.result(code, text)})
 }
 
-// revision returns the revision of the current placement, 0 if there is none.
-func (c *cluster) revision() uint64 {
-	if c.placement == nil {
-		return 0
-	}
-	return c.placement.Revision
-}
-
 // askPlacementEvery is the minimum interval between two requests for the same placement. Without it,
 // every message that reveals an outdated placement would trigger another one.
 const askPlacementEvery = 10 * ms
