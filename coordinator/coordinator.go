@@ -327,6 +327,7 @@ func (c *local) Status() Status {
 	self := c.self.Load()
 	s.Incarnation = self.Incarnation
 	s.Start = self.Start
+	// Founders compare this list before they form a cluster. With Raft state, it is out of date.
 	if sees := c.sees.Load(); sees != nil && !s.HasState {
 		s.Sees = *sees
 	}

@@ -96,6 +96,7 @@ func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Re
 	switch cmd, err := command.Decode(b); {
 	case err != nil:
 	case cmd.Register != nil:
+		// Two members that have swapped their addresses would otherwise wait for each other forever.
 		if err := c.releaseAddress(ctx, cmd.Register.Member); err != nil {
 			return membership.Result{}, err
 		}
@@ -104,6 +105,7 @@ func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Re
 		return membership.Result{Code: membership.CodeNotReady,
 			Text: "member " + cmd.Depart.Member + " still has a vote"}, nil
 	case len(cmd.Report) > 0:
+		// All members report at about the same time, so their reports share one Raft entry.
 		return c.commitReports(ctx, cmd)
 	}
 	return c.appendIfEffective(ctx, b)

@@ -277,6 +277,7 @@ func nextVoter(p *membership.Placement, servers []raft.Server, maximum int,
 	var voters, eligible []raft.Server
 	for _, s := range servers {
 		m, _ := p.Member(string(s.ID))
+		// A voter that is about to lose its vote does not count, so that it gets a replacement.
 		if s.Suffrage == raft.Voter && membership.In(p.Target, m.ID) && !m.NonVoter {
 			voters = append(voters, s)
 		} else if s.Suffrage != raft.Voter && mayVote(p, string(s.ID)) {

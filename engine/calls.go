@@ -54,6 +54,7 @@ func (e *Engine) Exchange(ctx context.Context, q *protocol.Request, first time.T
 		*r = e.full()
 		return nil
 	}
+	// With few calls pending, stepping inline saves a wake-up. With more, the loop batches their messages.
 	if n <= maxInlineCalls {
 		w.stepOrWake()
 	} else {

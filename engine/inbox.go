@@ -128,6 +128,7 @@ func (q *inbox) offer(it item) bool {
 		has = q.from[sender]
 	}
 	// A sender may use only as much of the queue as is still free, so it cannot lock out others.
+	// Pulls have a limit of their own, because they take a core much longer than other messages.
 	if has.messages >= maxQueue/q.workers-q.messages || l.pulls > 0 && has.pulls >= q.pulls {
 		return false
 	}

@@ -146,6 +146,7 @@ func (w *worker) transfer() {
 	if p := c.Placement(); isThrottled && p != nil {
 		percent := cmp.Or(p.CPUPercent, view.DefaultCPUPercent)
 		if t.hasTwoShares {
+			// The only worker on two or three processors also gets the share of a second one.
 			percent *= 2
 		}
 		t.throttle.charge(now, time.Duration(cost)*timePerCost, percent)

@@ -342,6 +342,7 @@ func (p *partition) onHandled(s subscription, answer []byte) {
 		return
 	}
 	p.turn.Warn("subscriber has failed; see: cluster topic list", s.Error)
+	// A retry would kill the process again, so an operator has to decide.
 	if hasCrashed { // s keeps its token, so only Seek sends another delivery
 		s.Error += "; to retry or skip the event, subscribe at an offset"
 		p.Subscribers.Set(s.name(), s)

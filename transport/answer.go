@@ -138,6 +138,7 @@ func clientCode(err error) uint16 {
 // serveClient answers the requests of a client.
 func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	certificate := ""
+	// With AnyRole, the handshake checks no name, so the certificate does not identify the client.
 	if len(peerCertificates(conn)) > 0 && !t.cfg.TLS.AnyRole {
 		certificate = RoleClient + "/" + client.Member // the handshake has verified this name
 	}
@@ -276,6 +277,7 @@ func (s *controlServer) serveRequest(ctx context.Context, f frame) error {
 	case err != nil:
 		return err // the peer has violated the protocol, which ends the connection
 	case mode == ModeCall || mode == ModeWatch:
+		// The service does not block for these modes, so they need no goroutine.
 		return s.serveInline(r, payload)
 	}
 	ctx, done := withTimeout(ctx, left)
@@ -310,7 +312,7 @@ func (s *controlServer) idleFor() time.Duration {
 }
 
 // serveInline passes a non-blocking request to the service, on the connection's reader goroutine.
-// If the service panics, start returns an error. That closes the connection, so the client is not
+// If the service panics, serveInline returns an error. That closes the connection, so the client is not
 // left waiting.
 func (s *controlServer) serveInline(r *inboundRequest, payload []byte) (err error) {
 	defer func() {
@@ -431,7 +433,7 @@ func (s *controlServer) addRunning(r *inboundRequest) error {
 	if r.watch {
 		count = s.watches
 		maxCount *= watchesPerCall
-		if s.isMember() {
+		if s.isMember() { // a member polls on behalf of all its watchers
 			maxCount = maxMemberWatches
 		}
 	}

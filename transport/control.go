@@ -325,6 +325,7 @@ func (c *control) writeLoop() {
 	defer c.raw.Close() // this also ends the reader, which cleans up
 	interval := c.t.pingInterval()
 	if c.class == ClassClient {
+		// A client must notice a hung member before its calls time out.
 		interval = min(interval, clientPingInterval)
 	}
 	tick := time.NewTicker(interval)
@@ -336,7 +337,7 @@ func (c *control) writeLoop() {
 		case <-c.wake:
 			runtime.Gosched() // lets runnable callers add their requests to this write
 		case <-tick.C:
-			if c.retire() {
+			if c.retire() { // it is idle or due for TLS renewal, and no request is pending
 				return
 			}
 			if c.class == ClassClient {

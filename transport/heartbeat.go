@@ -275,6 +275,7 @@ func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
 			return
 		}
 		if isFirst { // the handshake shows less, because the dialer may have wanted another member
+			// The member is reachable, so connections to it need not wait for their backoff.
 			t.redialSoon(peer.Member)
 		}
 		handler.OnHeartbeat(peer.Member, f.payload)

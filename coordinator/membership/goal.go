@@ -61,6 +61,7 @@ func (p *Placement) compareRequest(own, last Change) (pending, undone string) {
 	add, remove, counts := own.Add, p.removedBy(own), own.Replicas
 	switch {
 	case own.Members != nil:
+		// The request names the whole ring, including the members that were on it already.
 		add = own.Members
 	case last.Outcome == Done: // what it has done counts, even if a later change has undone it
 		add = difference(add, last.Add)

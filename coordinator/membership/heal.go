@@ -200,7 +200,7 @@ func checkAutomatic(p *Placement, c ChangeCommand) Result {
 	}
 	for _, id := range c.Remove {
 		switch m, _ := p.Member(id); {
-		case isSubstitute(m):
+		case isSubstitute(m): // an operator has asked it to leave, so it may go although it is up
 		case !m.Down:
 			return reject(CodeStale, "member %s is not removed automatically: it is up", id)
 		case m.State == Active && p.RemovalsSuspended:

@@ -286,6 +286,7 @@ func (p *draft) unregister(c Unregister) Result {
 	p.Departed = append(slices.Clone(p.Departed), Departure{m.ID, m.Incarnation, m.Start, m.Nonce, m.Cause, m.Drained})
 	if len(p.Departed) > MaxDeparted {
 		// Never evict the new record: its process may not know yet that it has left.
+		// Evict those with CauseDown last: without its record, a member would return as a standby.
 		staysAway := func(d Departure) bool { return d.Cause != CauseDown }
 		oldest := max(slices.IndexFunc(p.Departed[:MaxDeparted], staysAway), 0)
 		p.Departed = slices.Delete(p.Departed, oldest, oldest+1)

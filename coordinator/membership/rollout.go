@@ -210,6 +210,7 @@ func (p *Placement) neededDefinition(typ, stopping string) (Type, bool) {
 	})
 	for set := range p.ReplicaSets(max(p.Count(typ), 1)) { // a pinned key has one replica
 		isIrrelevant := stopping != "" && !slices.Contains(set, stopping)
+		// Without a majority, the keys of a set are unavailable under any definition.
 		if isIrrelevant || !HasMajority(set, isAway) || p.hasOwner(typ, set, isAway) {
 			continue
 		}
@@ -222,6 +223,7 @@ func (p *Placement) neededDefinition(typ, stopping string) (Type, bool) {
 		}
 		slices.SortStableFunc(running, func(a, b Type) int { return cmp.Compare(a.Schema, b.Schema) })
 		for _, t := range running {
+			// A crash must not end a unique index, so the keys then wait for the crashed owner.
 			if next := p.adopting(t); next.hasOwner(typ, set, isAway) && !p.awaitsCrashedOwner(t, set) {
 				return t, true
 			}

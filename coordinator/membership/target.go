@@ -64,6 +64,7 @@ func (c ChangeCommand) events() (add, remove Event) {
 // targetOf returns the member set that a change leads to. It rejects a change that names members
 // that cannot be added or removed.
 func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
+	// A change that names nothing still has work if it moves the keys of a kept member that is back.
 	releasesKeys := c.Release && p.Releasable()
 	if c.IsEmpty() && c.Members == nil && !releasesKeys {
 		return nil, invalid("the change is empty; name members to add or remove, or a replica count")

@@ -180,6 +180,7 @@ func (a *activation) waitReason(view *cluster) string {
 	if a.executing != nil {
 		return fmt.Sprintf("%s is running %s", a.slot.id, a.executing.Method)
 	}
+	// The first message is postponed, while the runner reads or moves outcomes.
 	if a.round == nil && a.nextMessage() > 0 {
 		return fmt.Sprintf("%s is waiting for the keys that hold the outcomes of its idempotency keys", a.slot.id)
 	}

@@ -84,6 +84,7 @@ func (a *admission) firstLimit() int64 {
 func (a *admission) tick(busy, inHandlers int) {
 	first := a.firstLimit()
 	atMostFirst := min(cmp.Or(a.limit.Load(), first), first)
+	// A late tick shows that a flood of callers starves the core, before any slow round has ended.
 	if a.ticked != 0 && a.env.now-a.ticked > starvedTick {
 		a.limit.Store(atMostFirst)
 	}
@@ -96,6 +97,7 @@ func (a *admission) tick(busy, inHandlers int) {
 	limit := a.limit.Load()
 	switch {
 	case a.slow > max(a.rounds, minRoundSamples)/2:
+		// Most rounds have waited long in queues, so the shard is congested.
 		limit = max(atMostFirst*3/4, minCallLimit)
 	case a.rounds == a.slow && busy-inHandlers >= minCallLimit:
 		// No fast round has ended, although many keys wait for replicas. Keep the limit.
@@ -104,7 +106,7 @@ func (a *admission) tick(busy, inHandlers int) {
 	default:
 		limit += limit / 8
 	}
-	if limit > 2*max(first, int64(busy)) {
+	if limit > 2*max(first, int64(busy)) { // far above the load, so lift it; 0 means no limit
 		limit = 0
 	}
 	a.limit.Store(limit)

@@ -174,6 +174,7 @@ func (c *copies) save(s *slot, changed []protocol.Page, removed []string) {
 			c.lowest[x] = min(c.lowest[x], at)
 		}
 	}
+	// The store indexes the terms. A plain copy has none, so most writes skip the search for them.
 	if len(s.terms) > 0 || !s.pages.IsPlain() {
 		terms := protocol.Terms(s.pages)
 		p.AddedTerms = subtractSorted(terms, s.terms)

@@ -254,6 +254,7 @@ func (c *Core) adopt(p *protocol.Placement) {
 	c.owner.admission.dropFormerMembers(p)
 	c.router.review()
 	if old == nil || old.StageBegan != p.StageBegan {
+		// The sweep yields to a switch stage only for a limited time, in case the stage is stuck.
 		c.sweep.stageBegan = c.env.now
 	}
 	// Begin a new sweep if it may find new work, or if acknowledgements may no longer hold.

@@ -14,6 +14,7 @@ const expiredText = "the deadline passed before the message was run"
 // activation if none runs.
 func (o *owner) enqueue(h *queuedMessage) {
 	if h.Method == protocol.ContinueMethod {
+		// The runner tells the core that postponed messages can run now.
 		// It takes no place in the mailbox, so neither a limit nor a slow handler can keep it out.
 		o.continuePostponed(h)
 		return
@@ -117,7 +118,7 @@ func (o *owner) pumpActive(a *activation) {
 	// An actor has one turn at a time. A full batch waits for its round, which bounds a commit.
 	for a.executing == nil && a.ending == "" && a.nextMessage() < len(a.mailbox) && !a.batch.isFull(&o.env.cfg.Sizes) {
 		h := o.mailboxes.take(a)
-		if h == nil {
+		if h == nil { // its deadline has passed, and take has answered it
 			continue
 		}
 		if h.Method == protocol.StampMethod {
@@ -180,6 +181,7 @@ func (o *owner) executed(in *protocol.Executed) {
 	h, e := a.executing, a.execute
 	a.executing = nil
 	a.execute = nil
+	// An actor with timers must not be evicted. A method that bypasses it cannot tell if it has any.
 	if !protocol.MethodOf(h.Method).BypassesActor {
 		a.pinned = in.Pinned
 	}
@@ -195,6 +197,7 @@ func (o *owner) executed(in *protocol.Executed) {
 		return
 	}
 	if in.IsPostponed {
+		// The message has not run. It waits in the mailbox for something that the runner is fetching.
 		o.postpone(a, h)
 		return
 	}
@@ -212,7 +215,7 @@ func (o *owner) executed(in *protocol.Executed) {
 	} else if len(in.Changes) > 0 {
 		if h.IdempotencyKey != "" && slices.ContainsFunc(in.Changes, isOutcome) {
 			isRecorded = true
-			o.creations++ // the outcome will expire like a key
+			o.creations++ // the outcome will expire like a key, so it raises the rate limit of expiry
 		}
 		a.size = size
 		// A message that changed only the @active marker is safe to execute again.
@@ -223,6 +226,7 @@ func (o *owner) executed(in *protocol.Executed) {
 		}
 		a.advance()
 		a.change(in.Changes)
+		// Another write follows at once, and can share the round of this one.
 		if in.Lingers && a.batch.empty() { // the answers to earlier messages must not wait
 			o.linger(a, h.until)
 		}
@@ -230,6 +234,7 @@ func (o *owner) executed(in *protocol.Executed) {
 		again = in.Again
 	}
 	if h.IsRepeat && !isRecorded && !o.isQuery(h) {
+		// Without a record, the first attempt may still take effect, so a failure is not definite.
 		r = unrecordedResult(r)
 	}
 	// A duplicate request gets the stamp of its original write, any other that of the state.

@@ -123,6 +123,7 @@ func (x *expiry) promised(from string, b *protocol.Promise) {
 	if d == nil || !d.tombstone.IsZero() {
 		return
 	}
+	// A refusal has no stamp. It shows a higher promise, so it ends the delete below.
 	if b.Stamp.Less(d.expired) && b.Code != protocol.CodeRefused {
 		return // the others may form a quorum without a replica that is behind
 	}

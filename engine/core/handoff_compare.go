@@ -133,6 +133,7 @@ func (c *rangeComparison) nextRange(table *bucketTable) (protocol.TokenRange, *l
 		p, arc := c.cluster.placeArc(max(firstBucket.First, c.from), table.counts)
 		peers := c.peers(p)
 		needsNoRepair := p.staysHere && len(peers) == 0
+		// A leaving member compares its orphans only once it is off the ring, or it would do so twice.
 		if needsNoRepair || !p.staysHere && c.skipsOrphans {
 			return arc, nil
 		}

@@ -55,6 +55,7 @@ func (r *receiver) digests(f *session, src *sourceState) (out []protocol.Digest)
 		// If the budget ends, the sum is that of no copies, so the source lists all that it has.
 		own, _ := reader.sumWhere(tokens, isNeeded)
 		if last := len(out) - 1; last >= 0 && out[last].Sum.IsZero() && own.copies == 0 {
+			// Adjacent empty ranges share one digest, so that they do not use up maxDigests.
 			out[last].Last = tokens.Last
 		} else {
 			out = append(out, protocol.Digest{TokenRange: tokens, Sum: own.sum})

@@ -143,7 +143,7 @@ func (r *receiver) fetchPending(f *session) {
 	}
 	for _, id := range sortedKeys(f.sources) {
 		if src := f.sources[id]; src.fetch.isOpen() && !r.cluster.checkForLoss(&src.fetch) {
-			src.notBefore = r.env.now + pullRetryDelay // it is lost, so another handoff_source.goes first
+			src.notBefore = r.env.now + pullRetryDelay // it is lost, so another source goes first
 		}
 	}
 	ask := map[string][]protocol.Key{}  // by source, the keys to fetch from it
@@ -161,7 +161,7 @@ func (r *receiver) fetchPending(f *session) {
 				lost[from] = append(lost[from], s.id)
 			}
 		}
-		if r.fetching(f, s) || r.cluster.isFull(r.env.cfg.Self) {
+		if r.fetching(f, s) || r.cluster.isFull(r.env.cfg.Self) { // a full disk has no room for the state
 			continue
 		}
 		for from := range s.want.newest() {

@@ -433,6 +433,7 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 			if !slices.Contains(s.offer.acked, m.From) {
 				s.offer.acked = append(s.offer.acked, m.From)
 			}
+			// While a member makes progress, the other offers that wait for it do not count as stalled.
 			h.cluster.peer(m.From).tookCopyAt = h.env.now
 			h.completeIfAcked(s)
 		case protocol.CodeNeedFull:

@@ -89,6 +89,7 @@ func (r *receiver) reviewStep() {
 			next.bulk.leftovers = subtract(next.bulk.leftovers, gained)
 		}
 		if next.bulk.continues(&f.bulk) {
+			// Bulk pulls in flight fill no key, so their answers are valid in this step too.
 			next.inheritBulkPulls(f)
 		}
 		f.replace(next)
@@ -238,6 +239,7 @@ func (r *receiver) askSources(f *session) {
 		return cmp.Or(cmp.Compare(a.pullOf(phase).sent, b.pullOf(phase).sent), cmp.Compare(order(a), order(b)))
 	})
 	if phase == comparing {
+		// The source that is furthest along goes first, because one is finished before the next.
 		slices.SortStableFunc(idle, func(a, b *sourceState) int { return cmp.Compare(b.progress(), a.progress()) })
 	}
 	for _, src := range idle {

@@ -277,6 +277,7 @@ func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
 		scanned.Last = ring.Token(next.At)
 	}
 	if w.orphans > offeredBefore {
+		// A later scan of this range checks that the offered orphans are gone.
 		w.noteOffering(scanned, r.counts)
 	}
 	r.First = ring.Token(next.At)

@@ -234,6 +234,7 @@ func (o *owner) becomeActive(a *activation) {
 	a.full = !best.IsZero()
 	a.setPages(pages)
 	if a.size.State == 0 {
+		// A new key raises the rate limit of expiry, so that deletes keep up with creations.
 		o.creations++
 	}
 	if a.full {
@@ -329,7 +330,7 @@ func (o *owner) repair(a *activation) {
 		a.tries++
 		return
 	}
-	if len(lagging) > 0 && p.staysHere {
+	if len(lagging) > 0 && p.staysHere { // an orphan is handed over to all replicas anyway
 		// Offer it to all replicas, because the local copy may be the one that is behind.
 		o.handover.startRepair(a.slot, nil)
 	}
@@ -382,6 +383,7 @@ func (o *owner) end(a *activation, reason string) {
 	delete(o.acts, a.id)
 	o.order.remove(&a.listNode)
 	if a.ending != "" {
+		// A member reports its keys as handed over only when no activation is winding down.
 		o.ending--
 	}
 	o.proposer.closeOp(a)
@@ -430,6 +432,7 @@ func (o *owner) end(a *activation, reason string) {
 	// this member does not keep needs no repair, because it is handed over anyway.
 	commitInFlight := a.round != nil && a.round.commit
 	if commitInFlight && a.slot.stamp.Less(a.round.stamp) {
+		// A cold read must not conclude from the local copy that this epoch has no later write.
 		o.lastUnstored = higher(o.lastUnstored, a.epoch)
 	}
 	if (a.missed || commitInFlight) && o.cluster.place(a.slot).staysHere {

@@ -63,6 +63,7 @@ func (c *cluster) enter(v *protocol.Placement) bool {
 	// restore, must not commit any more. Nor must one that may have lost its type.
 	p.fencesAll = old != nil && (!old.Delivery.Equal(&v.Delivery) || !sameTypes(old.Placement, v))
 	c.hist = append(c.hist, p)
+	// A trim may raise the fences of all keys, so requests in flight must then be resent.
 	p.trimmed = len(c.hist) > maxHist
 	if p.trimmed {
 		c.hist = slices.Delete(c.hist, 0, len(c.hist)-maxHist/2)

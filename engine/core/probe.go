@@ -156,6 +156,7 @@ func (o *owner) confirmed(m *protocol.Message, b *protocol.Confirmed) {
 func (o *owner) probed(a *activation, from string, code protocol.Code) {
 	o.proposer.noteAnswer(a, replicaAnswer{from: from, code: code})
 	isWriter := from == a.former
+	// A former writer that is no replica must confirm too. If it has no later write, the wait for it ends.
 	if isWriter && code == protocol.CodeOK {
 		a.former = ""
 	}

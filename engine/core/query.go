@@ -150,6 +150,7 @@ func (c *Core) Explain(k protocol.Key) Explanation {
 		e.Epoch = s.act.epoch
 		e.Waiting = len(s.act.mailbox)
 		// Report missing answers only after a resend. Otherwise every busy key would seem to lack replicas.
+		// tries is 1 from the first attempt of a request until its first resend.
 		awaitsReplicas := (!s.act.mayRun() || s.act.round != nil) && s.act.tries != 1
 		if awaitsReplicas || s.act.executing != nil {
 			e.Why = s.act.waitReason(c.cluster)

@@ -59,6 +59,8 @@ func (c *Core) receive(m *protocol.Message) {
 		case c.cluster.place(s).counts:
 			c.replica.probe(m, s, b)
 		default:
+			// This member is no replica any more. A cold read asks it because it wrote the key,
+			// and may have a later write.
 			c.sweep.probeFormerWriter(m, s, b)
 		}
 	case *protocol.Confirmed:

@@ -136,6 +136,7 @@ func (o *owner) flush(a *activation) {
 		return
 	}
 	mayGrow := a.ending == "" && !a.batch.isFull(&o.env.cfg.Sizes)
+	// The runner has announced another write. Waiting for it lets one round commit both.
 	if mayGrow && o.env.now < a.batch.lingersUntil {
 		return
 	}
@@ -227,6 +228,7 @@ func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 	o.proposer.noteAnswer(a, replicaAnswer{from: from, code: b.Code})
 	switch b.Code {
 	case protocol.CodeReceiving, protocol.CodeStored:
+		// The replica has not filled the key, and does not count. A repeat makes it pull the key.
 		o.proposer.retryUnfilled(a)
 	case protocol.CodeOK:
 		// Reads need a majority too, which overlaps the promises to any newer owner.

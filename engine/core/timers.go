@@ -116,6 +116,7 @@ func (c *Core) fire(t timer) {
 	case timerDue:
 		c.sweep.wakeIfDue(t.id)
 	case timerLinger:
+		// The batch has waited in vain for another write, and must now commit without it.
 		if a := c.owner.renewed(t.id); a != nil && !a.batch.empty() {
 			c.owner.pump(a)
 		}

@@ -60,6 +60,7 @@ func (e *Execute) CheckChanges(changes []Change) (size CopySize, refusal Result)
 	isLimited := slices.ContainsFunc(changes, func(ch Change) bool { return !strings.HasPrefix(ch.Name, IndexSetPrefix) })
 	size = e.sizeAfter(changes)
 	grows := size.State > e.Size.State
+	// A record keeps its outcome as its state. A full replica must get no new outcome in either form.
 	addsOutcome := size.Outcomes > e.Size.Outcomes || grows && e.Key.Type == OutcomeType
 	switch {
 	case addsOutcome && e.FullReplica != "":

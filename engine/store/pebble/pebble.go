@@ -123,6 +123,7 @@ func (b *Backend) open() (err error) {
 			return err
 		}
 	}
+	// Deletions and compactions need free space. A small disk reserves less, so that data still fits.
 	b.reserve = maxReserveBytes
 	if capacity := b.Space().CapacityBytes; capacity > 0 {
 		b.reserve = min(capacity/4, maxReserveBytes)

@@ -172,6 +172,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 		// Each retry would repeat those, without a pause.
 		isRefused := e.result.Code == protocol.CodeOverloaded
 		unknown := repeatable && call != nil && call.Class == rpc.ErrUnknownOutcome && call.AppCode == 0 && !isRefused
+		// A call that was refused only for its age is sent again if no other attempt can have run.
 		if !unknown && !AsksForRetry(&e.result) && !e.hasOnlyWaited() {
 			return e.final(err)
 		}

@@ -129,6 +129,7 @@ func Load(e *protocol.Execute, answers int) *Table {
 				w.noteAck(&rs[i])
 			}
 		} else {
+			// The next write to the table deletes such a page, which would otherwise stay for ever.
 			w.unparsable = append(w.unparsable, name)
 			// The failed parse may have overwritten the cached records.
 			w.newest = w.newest[:0]

@@ -165,6 +165,7 @@ func Update(e *protocol.Execute, x *protocol.Executed) {
 	switch data := due.Append(nil); {
 	case due != 0 && (due != old || onlyExpires != onlyExpired || isExact && len(x.Changes) > 0):
 		if onlyExpires {
+			// This flag puts the key into the index of expiries, whose wake-ups have a rate limit.
 			data = append(data, 1)
 		}
 		// Even if the time is the same, the write makes the core send DueMethod for whatever else is due.

@@ -144,7 +144,8 @@ func (h *Host) Now() due.Wall {
 // returns nil and passes the outcome to done later.
 func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol.Executed {
 	if e.First && e.Seq > 1 {
-		// This cannot be left to the actor, which not every message reaches.
+		// The core has refused the last changes or acquired an epoch, so cached state may be wrong.
+		// Discarding it cannot be left to the actor, which not every message reaches.
 		h.invalidate(e.Activation)
 	}
 	d := h.types[e.Key.Type]
@@ -158,7 +159,7 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		return h.finishWrite(e, h.runMoveOutcomes(e))
 	case !h.hasType(e.Key.Type) && h.cfg.Caller.Placements.Placement().IsAbandoned(e.Key.Type):
 		return h.runAbandoned(e)
-	case e.IsReadOnly && due.IsExpired(e.State, h.Now):
+	case e.IsReadOnly && due.IsExpired(e.State, h.Now): // the key must be deleted first, which is a write
 		return needsEpoch(e)
 	case due.IsExpired(e.State, h.Now) && !messages.DelaysExpiry(e.State):
 		// No message may see an expired state. The key is deleted, and then the core repeats e.
@@ -174,6 +175,7 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 	case d == nil && len(h.cfg.Incoming) == 0: // a built-in type, or an unknown one, which is refused
 		return h.runBuiltin(e, builtinActor{Host: h})
 	case d == nil:
+		// Interceptors are code of the application, which must not run on a worker of the engine.
 		a := builtinActor{Host: h, act: h.activation(e)}
 		return h.goRun(e, done, func() *protocol.Executed { return h.runBuiltin(e, a) })
 	}

@@ -330,6 +330,7 @@ func (i *instance) runHandler(ctx *turnCtx, e *protocol.Execute) *protocol.Execu
 	}
 	x.Stop = t.stop
 	x.Reason = t.reason
+	// After PassToRun, the first write of Run follows at once, and can share this commit.
 	x.Lingers = t.passed != nil
 	i.passed.Store(t.passed)
 	return x

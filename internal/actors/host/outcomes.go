@@ -40,7 +40,7 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 	case e.Delivery.Paused: // the outcome may be in a snapshot that is being restored
 		return failed(e, protocol.Errorf(protocol.AppUnavailable,
 			"calls with an idempotency key wait for a restore; if none is running, run: cluster messages resume"))
-	case h.awaitsExpiry(e):
+	case h.awaitsExpiry(e): // only its late reminders may see the state of an expired key
 		return h.runBeforeExpiry(e, a)
 	}
 	// The handler's calls of other actors could not be undone, so the room is checked before it runs.
@@ -51,6 +51,7 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 		return postponed(e) // dispatch has started the move that makes room
 	}
 	if e.Refusal != "" {
+		// The mailbox is full. The core has let the call in only because it might be a repeat.
 		return failed(e, protocol.Errorf(protocol.AppOverloaded, "%s", e.Refusal))
 	}
 	// Claiming a unique value needs the pre-images. Asking for them after the handler would fail a call that
