@@ -94,7 +94,8 @@ func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Re
 		}
 	}
 	switch cmd, err := command.Decode(b); {
-	case err != nil:
+	case err != nil: // followers would refuse the entry, and it would block the leader's log
+		return membership.Result{}, err
 	case cmd.Register != nil:
 		// Two members that have swapped their addresses would otherwise wait for each other forever.
 		if err := c.releaseAddress(ctx, cmd.Register.Member); err != nil {
