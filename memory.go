@@ -106,7 +106,10 @@ func setBudget(b *budget.Budget, l Limits, memory int64) (poolBytes int) {
 // the member's limits. It returns the result, which the caller must pass to the open components.
 func (n *parts) adoptLimits(l Limits) Limits {
 	l = l.complete()
+	// Config.Memory replaces the memory of the process in tests, so the Go runtime's limit stays as it
+	// is. A closed member has given that limit back, and must not set it again.
 	if n.cfg.Memory == nil && n.ctx.Err() == nil {
+		// A limit from GOMEMLIMIT or the program takes precedence over that of the cgroup.
 		if l.Memory == 0 && watchdog.ProgramLimit() == 0 {
 			l.Memory = watchdog.CgroupLimit()
 		}

@@ -116,6 +116,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	for _, t := range types {
 		for _, m := range t.Methods() {
 			if m.IsLongPoll {
+				// A long poll waits on purpose, which would distort the latencies and timeouts in the metrics.
 				n.caller.Measures.Skip(t.Name, m.Name)
 			}
 		}
@@ -241,6 +242,8 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 	tc := transport.Config{Listener: l, Dial: n.cfg.Network.Dial, TLS: n.tls, Renew: n.cfg.TLS.MaxConnectionAge, Revoked: n.revoked.Check,
 		ClusterKeys: n.cfg.ClusterKeys, Limits: n.cfg.Limits.transport(), Budget: &n.caller.Budget}
 	if may := n.cfg.AllowClient; may != nil {
+		// Clients may then connect without a certificate, so the transport limits a connection until a
+		// request authenticates it. AllowClient returns nil if the client may call nothing.
 		tc.AnyClient = func(certificate string, start []byte) bool {
 			token, _, err := calls.CutToken(start)
 			return err == nil && may(certificate, token) != nil

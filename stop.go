@@ -16,6 +16,7 @@ const closeTimeout = 10 * time.Second
 // of a synctest bubble from advancing.
 func (n *parts) close(orderly bool) error {
 	if n.caller.Drain() {
+		// An earlier call has already begun to close the member.
 		<-n.closed
 		return n.closeErr
 	}
@@ -34,6 +35,8 @@ func (n *parts) close(orderly bool) error {
 	select {
 	case n.closeErr = <-done:
 	case <-limit.C:
+		// The components cannot be closed while a write hangs. Close the connections at least, so that
+		// the other members see this one as gone.
 		n.stop()
 		if n.transport != nil {
 			n.transport.Silence()

@@ -150,6 +150,7 @@ func New(t TB, o Options) *Cluster {
 	}
 	c.Settle()
 	if o.CrashAfterEachStep {
+		// A call through a member would fail when that member crashes. A client survives the crash.
 		c.handle = calls.Via(survivingSender{calls.Of(c.Client()), anyMember{c}})
 	}
 	return c

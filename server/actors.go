@@ -36,6 +36,7 @@ func actorsListCmd(c *cli) *cobra.Command {
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			if *old {
+				// During a rollout, which keys count as old would depend on the member that is asked.
 				if err := checkRolloutEnded(ctx, cl, args[0]); err != nil {
 					return err
 				}

@@ -62,6 +62,7 @@ func agentCmd(c *cli) *cobra.Command {
 	cmd := newCommand("agent", cobra.NoArgs, "Run a member")
 	flags := &agentFlags{}
 	flags.register(cmd.Flags())
+	// The demo and tests pass this flag, so that their members stop even if the parent is killed.
 	lifeline := cmd.Flags().Bool("stop-on-stdin-eof", false, "stop when standard input ends")
 	cmd.Flags().MarkHidden("stop-on-stdin-eof")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -135,6 +136,7 @@ func (a *agent) run(ctx context.Context) error {
 			}
 			return a.leaveUntilRestart(ctx, signals)
 		case <-ticker.C:
+			// A changed token file takes effect without a SIGHUP.
 			a.readTokens(false)
 		case <-a.node.Done():
 			return a.exitResult()
@@ -247,6 +249,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	l = limitedListener{l, callers}
 	var certificate func() (*tls.Certificate, error)
 	if set != nil {
+		// The member has certificates, so the API uses TLS. A token can replace a client certificate.
 		certificate = func() (*tls.Certificate, error) { return set.Certificate(), nil }
 		l = listenTLS(l, set, a.cfg.TokenFile != "")
 	}
@@ -279,6 +282,7 @@ func (a *agent) stop() {
 // limits. Certificates need no reload, because they are read at each handshake.
 func (a *agent) reload(ctx context.Context) {
 	if a.flags.isDev {
+		// With --dev, there is no configuration file.
 		return
 	}
 	file, next, err := a.flags.load()

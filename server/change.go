@@ -119,6 +119,8 @@ func changeApplyCmd(c *cli) *cobra.Command {
 			q.ExpectVersion = *expect
 		}
 		q.Key = *key
+		// Only --members names the whole ring. Scripts repeat that command, so it needs targetChange,
+		// which accepts a change that is already running or done.
 		if q.Members == nil {
 			return c.apply(cmd.Context(), q, !*detach)
 		}

@@ -283,6 +283,7 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 	case errors.Is(err, context.Canceled): // checked first: an interrupted request also matches ErrNoEndpoint
 		code = exitDetached
 	case api.CertificateRefused(err):
+		// This exit code also means that no member answers, which includes these TLS failures.
 		code = exitNoLeader
 		why = "the API accepts only callers with a certificate of its CA"
 		next = "set --cert-file and --key-file, or CLUSTER_CERT_FILE and CLUSTER_KEY_FILE"

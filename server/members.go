@@ -173,6 +173,7 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
 		waits = why
 		hint = "cluster status"
 		if s.ClusterID == "" && s.NotJoined == "" {
+			// No cluster has refused the member, so the operator has yet to run join or bootstrap.
 			hint = api.NoClusterHint
 		}
 		return why == "", err

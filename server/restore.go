@@ -153,7 +153,8 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		return restored{}, usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
 	r := restorer{cli: c, client: cl, options: o, done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing))}}
-	// restoreAll resumes what it pauses, so it must not touch a pause that was there before.
+	// restoreAll resumes what it pauses, so it must not touch a pause that was there before. A single
+	// key is restored in one write, and needs no pause.
 	needsPause := len(args) < 3 && !p.Delivery.Paused && !o.DryRun
 	if err := r.restoreAll(ctx, x, want, needsPause); err != nil {
 		return restored{}, err
@@ -168,6 +169,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		c.say("durable messages were paused before, and still are; when all keys are restored, run: cluster messages resume")
 	}
 	if out.Written > 0 {
+		// Restored keys are indexed again, and may share a unique value until that is done.
 		c.warnOfUniqueIndexes(ctx, cl, args[1:])
 	}
 	return out, nil

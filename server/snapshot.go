@@ -94,6 +94,7 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 			}
 			head.Base = &snapshot.Base{ID: base.ID, File: filepath.Base(*since)}
 		}
+		// An empty file holds no snapshot. replaceFile refuses anything that is not a regular file.
 		if s, err := os.Stat(args[0]); err == nil && s.Mode().IsRegular() && s.Size() > 0 && !*overwrite {
 			return usage("%s exists, and later snapshots may need it; name another file, or add --overwrite", args[0])
 		}
@@ -203,6 +204,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 		return err
 	}
 	defer s.end(ctx)
+	// Without a leader, begin gets no snapshot ID, and the keys may disagree on durable messages.
 	head.Uncoordinated = s.running.Snapshot == 0
 	s.client.FailFast = false // from now on, wait for members that restart
 	head.Cluster = p.ClusterID

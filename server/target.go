@@ -74,6 +74,7 @@ func (t *targetChange) advance(ctx context.Context) (isDone bool, err error) {
 		t.cli.say("only the named members hold keys; all others may be stopped")
 		return true, nil
 	case isReached && !t.isShrinkOnly:
+		// With --if-shrinking, only the case above means done, because other members may still hold keys.
 		return true, t.printRing(&p)
 	case rest.IsEmpty() && p.Running == nil:
 		t.sayWaiting("members to hand over their last copies: %s; see cluster status", plural.List(others, ", "))

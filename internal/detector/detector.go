@@ -186,6 +186,7 @@ func (d *Detector) OnAnswer(now time.Time, id string, r Report) {
 	d.set(&p.hasAnswered, true)
 	switch trip := now.Sub(p.due); {
 	case p.due.IsZero():
+		// No heartbeat is outstanding, so there is no round trip to measure.
 	case !p.lost || p.late: // ignore a single late answer (a pause); two in a row mean that the peer is slow
 		p.trips.Add(now, trip)
 	}
@@ -196,6 +197,9 @@ func (d *Detector) OnAnswer(now time.Time, id string, r Report) {
 		return
 	}
 	if p.lost {
+		// A peer that nobody reached has missed commits. p.back keeps it from owning keys for
+		// recoveryDelay, while it catches up. Without a majority, this member may be the one that was cut
+		// off.
 		if d.isLostByAll(p) && d.reachesMajority() {
 			p.back = now
 		}

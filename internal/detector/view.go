@@ -82,6 +82,7 @@ func (d *Detector) combine(own Report) Links {
 	awaitsDials := d.awaitsDials()
 	add := func(from string, r Report) {
 		for _, id := range r.Unreachable {
+			// Just after a start, such reports are usually about the previous process of this member.
 			isOutdated := id == d.cfg.Self && awaitsDials
 			if id != from && !isOutdated {
 				l.Unreachable = append(l.Unreachable, [2]string{min(from, id), max(from, id)})

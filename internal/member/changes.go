@@ -60,6 +60,8 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 	}
 	err := s.request(ctx, q, isRequested, func(p *membership.Placement, m membership.Member) (bool, error) {
 		if len(p.Target) == 1 && membership.In(p.Target, s.ID) {
+			// The last member cannot leave. Members that are shutting down still need it to take their
+			// copies and votes, so wait for them before the caller stops it.
 			s.awaitShutdowns(ctx)
 			return false, fmt.Errorf("%w; stop it instead", ErrLastMember)
 		}
@@ -75,6 +77,7 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 		// request returns an error at every end of the member, even a regular one.
 		return nil
 	case ctx.Err() != nil:
+		// The change continues. Cancel the running handlers, so that they cannot hold up the handover.
 		err = fmt.Errorf("%w; left are %s", err, s.remaining()) // before Interrupt, which changes it
 		s.Host.Interrupt()
 	}

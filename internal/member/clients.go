@@ -157,6 +157,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	if err := validateClientRequest(&call.Request); err != nil {
 		return nil, err
 	}
+	// Watch requests have a separate limit, which other calls must not use.
 	if watch && !calls.IsWatch(a.Method) {
 		return nil, fmt.Errorf("a client has sent method %.64q as the request of a watcher", a.Method)
 	}
@@ -178,6 +179,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		answer(wire.Append(make([]byte, 0, answerOverhead+len(r.Body)), frame, 0), nil)
 	}
 	if err := c.Caller.Admit(context.Background(), call, false); err != nil {
+		// Operators must see refusals for overload in the metrics, although the call never starts.
 		if errors.Is(err, rpc.ErrOverloaded) {
 			c.Caller.Measures.End(call.Key.Type, call.Method, c.Caller.Measures.Begin(), err)
 		}
@@ -185,6 +187,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		return nil, nil
 	}
 	if calls.IsScan(a.Method) {
+		// A scan covers many keys and has no owner, so this member serves it.
 		return conn.startScan(&a.Request, left, reply), nil
 	}
 	if id == 0 {
@@ -194,7 +197,8 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	}
 	began := c.Caller.Measures.Begin()
 	return c.start(call, left, func(r protocol.Result) {
-		// If the client tries again, its call has not failed, and must not raise an alert.
+		// If the client tries again, its call has not failed, and must not raise an alert. began is zero
+		// while measuring is off.
 		if !began.IsZero() && !calls.AsksForRetry(&r) {
 			c.Caller.Measures.End(call.Key.Type, call.Method, began, calls.ResultError(call.Key, call.Method, &r))
 		}

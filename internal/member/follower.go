@@ -40,6 +40,7 @@ func (f *follower) apply(p *membership.Placement) {
 		return
 	}
 	if !f.bind(p.ClusterID) {
+		// The cluster ID could not be saved with the data, and the member is stopping.
 		return
 	}
 	f.raiseMinVersion(p.MinVersion())

@@ -66,6 +66,8 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 		late = h.delays.measure(from.Member, from.Start, head.Sent, now)
 	}
 	rest := h.forEngine(now, late, x)
+	// Deliver and Send are told whether more work follows. If none does, they act at once instead of
+	// batching.
 	if len(rest) > 0 {
 		// The sender retransmits protocol messages, but a caller would wait for its deadline.
 		for _, m := range h.Engine.Deliver(rest, more || len(x.answers) > 0) {

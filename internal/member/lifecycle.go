@@ -85,6 +85,7 @@ func (l *lifecycle) run() {
 		if l.Coordinator.HasLeader() {
 			lastContact = time.Now()
 		}
+		// A member whose Raft log was replaced by a recovered one may still have a leader in the old log.
 		isCutOff := time.Since(lastContact) > 2*l.DownAfter || l.checkNotLost() != nil
 		if verdict == membership.MayRun && isCutOff {
 			// Nobody sends the Raft log to a process that was removed or replaced, so it has to ask.
@@ -133,7 +134,8 @@ func (l *lifecycle) act() membership.Verdict {
 	case !l.isSelf(m) || !isUpToDate:
 		return l.register(ctx)
 	case m.Phase == membership.Starting && !l.Caller.Draining():
-		// It has a placement that lists it, so it can answer calls and may own its keys again.
+		// It has a placement that lists it, so it can answer calls and may own its keys again. A member
+		// that is closing refuses new calls, so it must not get its keys back.
 		err = l.Coordinator.SetPhase(ctx, l.Incarnation, l.StartNumber(), membership.Serving)
 	case mayLeave && l.isDrained(ctx, p):
 		err = l.Coordinator.ReportDrained(ctx, l.Incarnation, p.Version)
@@ -188,6 +190,8 @@ func (l *lifecycle) register(ctx context.Context) membership.Verdict {
 	case refused.Code == membership.CodeTypes:
 		l.Engine.Fail(fmt.Errorf("%w: %w", ErrTypes, err))
 	case refused.Version > 0 || errors.Is(err, coordinator.ErrTaken): // at version 0, the cluster is being formed
+		// An operator may have to act, so log each new reason as an error. A retry can still succeed, for
+		// example after another process with this ID has stopped.
 		if old := l.refusal.Swap(&err); old == nil || (*old).Error() != err.Error() {
 			l.Logger.Error("this member cannot register, and keeps trying", "member", l.ID, "error", err)
 		}

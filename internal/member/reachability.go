@@ -179,6 +179,7 @@ func (r *reachability) review() (dropped []string, changed bool) {
 			changed = true
 			r.Logger.Info("member seen from here", "member", id, "gone", gone)
 			if gone {
+				// This count only feeds the metric members_lost_total.
 				r.lost++
 			}
 		}

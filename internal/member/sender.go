@@ -69,6 +69,7 @@ func (c *sender) handleSendError(m protocol.Message, now protocol.Time, err erro
 	}
 	switch b := m.Body.(type) {
 	case *protocol.Ask:
+		// ID 0 marks a one-way message, for which no caller waits.
 		if b.ID != 0 && c.isOpen() {
 			r := protocol.Result{Code: protocol.CodeRedirect, Text: err.Error()}
 			if errors.Is(err, transport.ErrTooBig) { // no other member would accept it either

@@ -98,7 +98,8 @@ func (g *supervisor) checkStall(s *stalls) error {
 	took := time.Duration(looks) * stallCheckInterval
 	s.slow.Age(time.Now())
 	if took < s.took && !s.loop {
-		// The oldest write has ended. Its duration extends the stall timeout of a slow disk.
+		// The oldest write has ended. Its duration extends the stall timeout of a slow disk. A slow
+		// iteration of the engine's loop says nothing about the disk.
 		s.slow.Add(time.Now(), s.took)
 	}
 	s.took = took
@@ -118,6 +119,7 @@ func (g *supervisor) checkStall(s *stalls) error {
 		}
 		g.reachability.setStalled(true)
 	case hangs && took < minStallTimeout:
+		// The stall timeout may have grown since the stall began, and that alone must not end it.
 		g.stalled.Store(nil)
 		g.Logger.Warn("this member serves again", "member", g.ID)
 		g.reachability.setStalled(false)

@@ -56,6 +56,7 @@ func Load(f Files, check func(*x509.Certificate) error, log hclog.Logger) (*Set,
 				return nil, fmt.Errorf("%s: %w", f.Cert, err)
 			}
 		}
+		// A reload must not replace a working certificate with one that peers would reject.
 		if err := c.mayReplace(&pair); err != nil {
 			return nil, fmt.Errorf("%s: %w", f.Cert, err)
 		}

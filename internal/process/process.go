@@ -107,6 +107,7 @@ func (m *Member) Configure(s Settings) error {
 	_, http, _ := net.SplitHostPort(m.HTTP)
 	host, cluster, _ := net.SplitHostPort(m.Cluster)
 	if m.place != nil {
+		// In its own network, the member uses the default port. m.HTTP is where callers reach it.
 		http = "8620"
 	}
 	if s.Multiplier == 0 {
@@ -126,6 +127,7 @@ func (m *Member) Configure(s Settings) error {
 		fmt.Fprintf(&b, "tls {\n  ca_file   = %q\n  cert_file = %q\n  key_file  = %q\n}\n", in("ca"), in(m.ID), in(m.ID+"-key"))
 	}
 	if s.Defaults {
+		// Leave out the short timeouts below, so that the member runs like that of a new user.
 		fmt.Fprintf(&b, "server {\n  retry_join = [%s]\n}\n", strings.Join(quoted, ", "))
 		fmt.Fprintf(&b, "store {\n  backend = %q\n}\n", s.Store)
 		b.WriteString(s.Extra)

@@ -307,6 +307,7 @@ func (r *Scanner) localRanges(ctx context.Context, q rangesQuery) (out rangesAns
 		// A copy without pages to save is listed too, because its hash is part of the bucket's sum.
 		if n := pagesSize(x.Pages, isBackup); n > 0 {
 			c.Stamp = x.Stamp.String()
+			// The transport limits the size of an answer. completeKeys fetches omitted pages separately.
 			if size+n <= maxAnswerBytes {
 				c.Pages = packPages(x.Pages, isBackup)
 			}

@@ -90,8 +90,9 @@ func (r *Scanner) list(ctx context.Context, q listQuery) (out admin.ListPage, er
 	q.Limit = max(q.Limit, 1)
 	failure := rpc.Error{Type: q.Type, Key: q.Prefix + "*", Method: "list"}
 	err = r.retry(ctx, failure, func(ctx context.Context, try int) error {
-		// A page takes memory before its size is known. The permit is for one attempt, so that
-		// queries that wait for an index keep no others out.
+		// The listings of clients and HTTP callers share a memory budget. A page takes memory before its
+		// size is known. The permit is for one attempt, so that queries that wait for an index keep no
+		// others out.
 		if q.isExternal {
 			release, ok := r.Caller.Budget.Listings.Acquire(ctx, calls.MaxPageBytes)
 			defer release()

@@ -99,7 +99,8 @@ func (r *Scanner) appendMessages(
 		case status != want:
 		case status == messages.Dead:
 			x.Body = r.Host.ShowMessage(&m)
-			// This program may lack the receiver's type or method, and then cannot decode the body.
+			// This program may lack the receiver's type or method, and then cannot decode the body. The
+			// bodies of the library's internal messages are never shown.
 			if x.Body == nil && !protocol.IsInternal(m.Method) {
 				x.RawBody = m.Body
 			}

@@ -150,6 +150,7 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 		return page, err
 	}
 	page.Keys, err = s.completeKeys(ctx)
+	// Keys save pre-images only for a snapshot that was begun with BeginSnapshot. Others have ID 0.
 	if err == nil && s.query.Snapshot != 0 {
 		err = s.applyPreImages(ctx, &page)
 	}

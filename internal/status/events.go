@@ -82,6 +82,7 @@ func (r *Reporter) Changed() {
 
 // differences describes what has happened between two placements. old is nil for the first one.
 func differences(old, p *membership.Placement) (out []string) {
+	// At version 0, the cluster has not been formed yet.
 	if old == nil || p.Version == 0 {
 		return nil
 	}
@@ -102,6 +103,7 @@ func differences(old, p *membership.Placement) (out []string) {
 			// A member registers a new nonce each time that it refuses a copy of its store.
 			add("a process with a copy of the store of member %s was refused", m.ID)
 		case o.Phase != m.Phase && !m.Down:
+			// The phase stopped also marks a member as down, which the next case reports instead.
 			add("member %s is %s", m.ID, m.Phase)
 		case o.Down != m.Down:
 			add("member %s is %s", m.ID, map[bool]string{true: "down", false: "up"}[m.Down])
@@ -135,6 +137,8 @@ func differences(old, p *membership.Placement) (out []string) {
 	if p.Version != old.Version {
 		add("placement %s", p)
 	}
+	// Without a ring, no members count as missing, so the first ring would look like a loss of
+	// members.
 	if was, is := old.MissingMembers(), p.MissingMembers(); was != is && len(old.Base) > 0 {
 		if is > 0 {
 			add("the ring has %s, %d too few for the replicas that keys are to have", plural.Of(len(p.Base), "member", "members"), is)

@@ -27,7 +27,8 @@ func CheckOwnership(members []admin.MemberStatus) error {
 		hasBrokenLink := slices.ContainsFunc(brokenLinks, func(l [2]string) bool { return slices.Contains(l[:], m.ID) })
 		switch {
 		case m.Down || m.Incarnation == 0 || !m.Reachable && hasBrokenLink:
-			// It may never return, and other replicas own its keys meanwhile.
+			// It may never return, and other replicas own its keys meanwhile. Incarnation 0 means that its
+			// store was declared lost.
 		case !m.Reachable:
 			return fmt.Errorf("member %s has not answered: %s", m.ID, m.Error)
 		case !m.Registered: // its record is still that of its last process

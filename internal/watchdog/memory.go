@@ -109,6 +109,8 @@ func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 		case <-ctx.Done():
 			return
 		}
+		// enforce lowers the runtime's limit by the memory outside the Go runtime. Add that back, so that
+		// the usage covers the whole process.
 		outside := g.Process.enforce()
 		u := read()
 		u.Used += outside
@@ -116,6 +118,8 @@ func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 		if g.record(u) {
 			changed(g.Level())
 		}
+		// Usage is measured only by garbage collections, and an idle process may run none. Force one if
+		// it could change the level. g.pause limits the CPU time that this takes.
 		if g.needsGC && g.idle >= max(g.pause, forceGCAfter) {
 			began := time.Now()
 			runtime.GC()

@@ -46,6 +46,7 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 	sender = meteredSender{sender, metered}
 	return respond(metered, r, func(ctx context.Context) (any, error) {
 		if m == nil {
+			// The built-in types kv and counter have their own conversions from and to JSON.
 			return askBuiltin(ctx, sender, r, methods[typ][name])
 		}
 		c := m.Call(key, nil)
@@ -57,11 +58,13 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 			return nil, err
 		}
 		c.Body = message.RawMessage
+		// A cron job calls another method later, so the caller needs the permission for that too.
 		if err := h.authorizeJob(r, m, c.Request); err != nil {
 			return nil, err
 		}
 		out, err := m.AskJSON(ctx, sender, c)
 		if mayAnswerLater(m) && string(out) == "null" {
+			// The long poll has timed out. Status 202 tells the caller to ask again.
 			return noAnswerYet(nil), err
 		}
 		return json.RawMessage(out), err
@@ -150,8 +153,8 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 		c.RequestID = id
 	}
 	if age > 0 {
-		// An earlier attempt may have run. The owner needs the age to tell whether its dedup table
-		// still covers that attempt.
+		// An earlier attempt may have run. The owner needs the age to tell whether its dedup table still
+		// covers that attempt. A repeat commits its outcome there, which a read does not need.
 		c.IsRepeat = !c.ReadOnly
 		c.First = time.Now().Add(-age)
 	}

@@ -55,12 +55,15 @@ func WriteError(w http.ResponseWriter, err error) {
 func customerProblem(err error) *Problem {
 	p := new(*problemOf(err))
 	if errors.As(err, new(*Problem)) {
+		// ServeJSON makes these about the HTTP request itself, for example about a malformed body.
 		return p
 	}
 	if run, ok := errors.AsType[*workflow.Error](err); ok {
 		p = problem(string(rpc.ErrFailed), "")
 		p.Detail = p.Title
 		p.ErrorCode = run.Code
+		// An error with a code is one that the application or package workflow has declared, so its text
+		// may be shown.
 		if run.Code != nil && run.Unwrap() != nil { // run.Text names steps and other runs
 			p.Detail = run.Unwrap().Error()
 		}

@@ -223,6 +223,7 @@ type sharedRequestKey struct{}
 // doWithRetries sends a request to the endpoints in turn until it succeeds, fails with an error
 // that is not retryable, or runs out of time.
 func (c *Client) doWithRetries(ctx context.Context, method, path string, retry retryPolicy, in, out any) error {
+	// Restore calls this several times for one batch, and all attempts need the same request ID.
 	shared, _ := ctx.Value(sharedRequestKey{}).(sharedRequest)
 	id := ""
 	if retry == retryWithKey {
@@ -265,6 +266,8 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 			return unknownIf(uncertain, err)
 		}
 		if p := (*Problem)(nil); errors.As(err, &p) {
+			// Without an ID, only an idempotent request is retried after an unknown outcome, so its
+			// earlier attempts do not matter.
 			uncertain = uncertain || id != "" && p.UnknownOutcome
 			memberErr = err
 		} else if memberErr != nil {

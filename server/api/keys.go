@@ -57,6 +57,7 @@ func (s *Server) byKey(r *http.Request) http.Handler {
 		r.SetPathValue(name, text)
 	}
 	if !ok {
+		// The path lacks the key or the method, so it is no keyed route.
 		return nil
 	}
 	return to.handler

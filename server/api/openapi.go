@@ -50,6 +50,7 @@ func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	d.parts.Of(reflect.TypeFor[Problem]())
 	d.parts.Of(reflect.TypeFor[admin.Event]())
 	d.addRoutes(s.routes)
+	// Viewers list tags in the order of the document, where the actor types come before the routes.
 	routeTags := len(d.tags)
 	d.addTypes(s.actors.types)
 	problem := object{
@@ -217,7 +218,8 @@ func (d *document) add(verb, path string, o route) (responses object) {
 	if o.message != nil {
 		body := d.parts.Of(o.message)
 		if o.isPartial {
-			// Change a copy, because other operations may refer to the same component.
+			// The route requires no field of its body. Change a copy, because other operations may refer to
+			// the same component.
 			body = d.parts.Inline(o.message)
 			body.Required = nil
 		}

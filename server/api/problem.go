@@ -134,6 +134,7 @@ func problemOf(err error) *Problem {
 		p.Version = call.Version
 		// With an AppCode, the owner itself has answered so, and a retry would learn nothing more.
 		p.Expired = call.AppCode != 0 && p.UnknownOutcome
+		// The handler has returned an error of actor.Options.Errors. AppListed was added to its code.
 		if call.AppCode >= protocol.AppListed {
 			p.ErrorCode = new(call.AppCode - protocol.AppListed)
 		}

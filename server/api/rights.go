@@ -60,6 +60,7 @@ func (a *authorizer) authorize(r *http.Request, to route) error {
 		return nil
 	}
 	needs := "the right " + to.right.String()
+	// Permissions exist only with grants, so the error names one only then.
 	if isCall && len(*a.grants.Load()) > 0 {
 		if to.right == Write { // a token file cannot grant the right write
 			needs = "the right " + Operate.String()
@@ -73,6 +74,7 @@ func (a *authorizer) authorize(r *http.Request, to route) error {
 	case a.opt.Allow != nil:
 		return problem("unauthorized", "%s: the application does not allow this to the caller", requestLine(r))
 	case may != nil:
+		// The credentials are valid, because a grant has matched them.
 		return problem("forbidden", "%s needs %s, and the caller has only permissions for other calls", requestLine(r), needs)
 	case caller.Token != "":
 		return problem("unauthorized", "%s: the token is not valid", requestLine(r))

@@ -151,7 +151,9 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
-	// Only calls of actors are refused for lack of room, so that they cannot lock operators out.
+	// hold protects the connection from eviction, and returns false if too many are protected. Anybody
+	// can use an open route, so those get no protection. Only calls of actors are refused for lack of
+	// room, so that they cannot lock operators out.
 	_, isCall := to.calledMethod(r)
 	if hold := s.auth.opt.Hold; hold != nil && to.right > Open && !hold(r) && isCall {
 		return s.refuse(to, r, problem("overloaded", "too many HTTP requests are in progress at member %s, "+
@@ -163,12 +165,14 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 		return s.refuse(to, r, problem("overloaded", "member %s: %v", s.node.ID(), err))
 	}
 	if to.isBlocking {
+		// A blocking query first waits until the revision of the placement exceeds ?index=.
 		if err := s.long.block(w, r); err != nil {
 			return err
 		}
 	}
 	err = to.handle(s, w, r)
 	if err != nil && !s.coord.Joined() && s.coord.ClusterID() == "" {
+		// The member belongs to no cluster, so the usual hint would not help.
 		return hints{"unavailable": NoClusterHint}.apply(err)
 	}
 	return err

@@ -127,6 +127,8 @@ func (l *runListing) groups(t *host.Type) []string {
 // scan adds the next runs of a workflow in one of its groups.
 func (l *runListing) scan(ctx context.Context, s *scan.Scanner, t *host.Type, group string) error {
 	q := calls.ListQuery{Type: t.Name, Prefix: l.prefix, Limit: l.limit, Direction: l.direction}
+	// Without a group, the runs are listed by ID, which needs no index. Positions omit the prefix of
+	// the group, so that one cursor serves the scans of all groups.
 	beforePosition := ""
 	if group != "" {
 		q.Index = host.RunIndex

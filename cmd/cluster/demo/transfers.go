@@ -124,6 +124,8 @@ func (l *transferLoad) Verify(ctx context.Context, progress func()) (Transfers, 
 			}
 		}
 		progress()
+		// Only transfers to the closed account must fail. Any other outcome is left uncounted, and judge
+		// reports the difference from Started.
 		switch o := orderOf(n); {
 		case o.To == closedAccount && end.Status == workflow.Failed:
 			t.Compensated++

@@ -221,6 +221,7 @@ func create(c *x509.Certificate, files Pair, ca *tls.Certificate) (Pair, error) 
 	if err != nil {
 		return files, err
 	}
+	// CreateCertificate accepts names that the parser rejects, such as the cluster name "a..b".
 	if _, err := x509.ParseCertificate(cert); err != nil {
 		return files, fmt.Errorf("%s would not be readable: %w", files.Cert, err)
 	}

@@ -166,6 +166,7 @@ func (l *Load) work(c *api.Client, rng *rand.Rand, worker int) {
 		default:
 			l.read(c, k-len(l.counters))
 		}
+		// The writer's row may lie beyond the last one, and note uses k as an index.
 		k = min(k, len(l.counters)+len(l.rows)-1)
 		l.note(window, k, time.Since(began))
 		l.ops.Add(1)
