@@ -128,6 +128,9 @@ func (c *checks) missesNoWrite(h *host, e *protocol.Execute) {
 	if !e.IsReadOnly || c.s.o.Faults.Loss {
 		return
 	}
+	if probe.stamp != e.Stamp {
+		return // the Probe was for an earlier state; a key's only replica sends none
+	}
 	for _, refuser := range probe.refusers {
 		if refuser.host.inc != refuser.inc {
 			continue // it has lost the write, and a delayed Accept may have brought it to another member
