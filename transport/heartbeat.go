@@ -84,7 +84,7 @@ func (t *Transport) Watch(members []string) {
 	}
 }
 
-// Payload sends the current result of HeartbeatHandler.Tell to all watched members, without waiting
+// SendHeartbeats sends the result of HeartbeatHandler.Payload to all watched members, without waiting
 // for the next heartbeat.
 func (t *Transport) SendHeartbeats() {
 	t.mu.Lock()

@@ -77,7 +77,7 @@ type hangsUp struct {
 	m *member
 }
 
-func (h hangsUp) Told(string, []byte) {
+func (h hangsUp) OnHeartbeat(string, []byte) {
 	h.m.conns.drop(func(_ net.Conn, info connInfo) bool { return info.inbound })
 }
 

@@ -13,7 +13,7 @@ import (
 	"chainmail/internal/view"
 )
 
-// Errors of Restore and msgpack.DecodeCommand.
+// Errors of Restore and command.Decode.
 var (
 	ErrShort   = errors.New("short")
 	ErrVersion = errors.New("unknown format version")

@@ -130,7 +130,7 @@ func countOf(counts map[string]int, typ string) int {
 	return max(1, counts[""])
 }
 
-// replicaCounts returns the replica counts of an actor type.
+// countsOf returns the replica counts of an actor type.
 func (p *placement) countsOf(typ string) replicaCounts {
 	if p.lastCounts.base == 0 || p.lastType != typ {
 		p.lastType = typ

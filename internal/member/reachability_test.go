@@ -25,9 +25,9 @@ type heartbeatLog struct {
 	received chan []byte
 }
 
-func (l heartbeatLog) LanesChecked(string, bool)    {}
-func (l heartbeatLog) Asked(string)                 { l.sent.Add(1) }
-func (l heartbeatLog) Told(_ string, report []byte) { l.received <- slices.Clone(report) }
+func (l heartbeatLog) OnLanesChecked(string, bool)         {}
+func (l heartbeatLog) OnSend(string)                       { l.sent.Add(1) }
+func (l heartbeatLog) OnHeartbeat(_ string, report []byte) { l.received <- slices.Clone(report) }
 
 // TestChangedReportIsSentAtOnce checks that a member sends its report as soon as that changes, even
 // if its own view of the cluster stays the same. Otherwise members would disagree about the owners
