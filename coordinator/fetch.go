@@ -48,46 +48,62 @@ func (c *fetcher) FetchPlacement(ctx context.Context) bool {
 	if err != nil { // this binary is too old for it, and stops when Raft delivers it
 		return false
 	}
-	// This member must learn of a recovery through Raft, which decides whether its copies are still valid.
-	// Without a placement it cannot tell whether there was one, and waits until the leader has registered it.
-	m, isListed := p.Member(c.cfg.Self.ID)
-	self := c.self.Load()
-	isRegistered := isListed && m.Incarnation == self.Incarnation && m.Start == self.Start
-	if own.ClusterID == "" && !isRegistered || own.ClusterID != "" && p.Revision >= membership.Beyond(own.Revision) {
+	if !c.mayAdopt(own, p) {
 		return false
 	}
 	c.fsm.setFetched(p)
 	return true
 }
 
+// mayAdopt reports whether the fetched placement p continues the log of own. This member must learn of a recovery
+// through Raft, which decides whether its copies are still valid.
+func (c *fetcher) mayAdopt(own, p *membership.Placement) bool {
+	if own.ClusterID != "" {
+		return p.ClusterID == own.ClusterID && p.Revision < membership.Beyond(own.Revision)
+	}
+	// Without a placement, it cannot tell whether there was a recovery. So it waits until the leader has registered it.
+	m, isListed := p.Member(c.cfg.Self.ID)
+	self := c.self.Load()
+	return isListed && m.Incarnation == self.Incarnation && m.Start == self.Start
+}
+
+// fetchSnapshot returns an encoded placement with a revision above after, or nil.
 func (c *fetcher) fetchSnapshot(ctx context.Context, after uint64) []byte {
-	ctx, done := context.WithTimeout(ctx, max(c.cfg.Heartbeat, queueTimeout))
+	timeout := max(c.cfg.Heartbeat, queueTimeout)
+	addr, leader := c.raft.LeaderWithID()
+	if leader != "" && !c.isUnreachable(string(leader)) {
+		if b, isAnswered := fetchFrom(ctx, after, leaderFetchTimeout, c.cfg.Requests.At(string(addr), string(leader))); isAnswered {
+			return b // if the leader has nothing newer, nobody has
+		}
+	}
+	// Any process with a certificate can become a non-voter, so only voters are asked.
+	var voters []peer.Destination
+	for _, v := range c.otherVoters() {
+		if !c.isUnreachable(string(v.ID)) { // it would only delay the next fetch
+			voters = append(voters, c.cfg.Requests.At(string(v.Address), string(v.ID)))
+		}
+	}
+	b, isAnswered := fetchFrom(ctx, after, timeout, voters...)
+	if !isAnswered && leader == "" { // all voters that this member knows may have been replaced while it was offline
+		b, _ = fetchFrom(ctx, after, timeout, c.toLeader)
+	}
+	return b
+}
+
+// fetchFrom asks all sources at once, and returns the first placement with a revision above after.
+func fetchFrom(ctx context.Context, after uint64, timeout time.Duration, sources ...peer.Destination) (b []byte, isAnswered bool) {
+	ctx, done := context.WithTimeout(ctx, timeout)
 	defer done()
 	ask := func(ctx context.Context, from peer.Destination) ([]byte, error) {
 		return RequestFetch.Call(ctx, from, after)
 	}
-	var sources []peer.Destination
-	switch addr, id := c.raft.LeaderWithID(); {
-	case id == "": // all voters that this member knows may have been replaced while it was offline
-		sources = append(sources, c.toLeader)
-	case !c.isUnreachable(string(id)):
-		short, done := context.WithTimeout(ctx, leaderFetchTimeout)
-		defer done()
-		if b, err := ask(short, c.cfg.Requests.At(string(addr), string(id))); err == nil {
-			return b // if the leader has nothing newer, nobody has
-		}
-	}
-	for _, v := range c.otherVoters() {
-		if !c.isUnreachable(string(v.ID)) { // it would only delay the next fetch
-			sources = append(sources, c.cfg.Requests.At(string(v.Address), string(v.ID)))
-		}
-	}
 	for _, answer := range syncx.FanOut(ctx, sources, ask) {
 		if len(answer.Value) > 0 {
-			return answer.Value
+			return answer.Value, true
 		}
+		isAnswered = isAnswered || answer.Err == nil
 	}
-	return nil
+	return nil, isAnswered
 }
 
 func (c *local) isUnreachable(id string) bool {
@@ -95,7 +111,7 @@ func (c *local) isUnreachable(id string) bool {
 }
 
 // IsPlacementSource reports whether a newer revision at the given member is a reason to fetch the placement. While
-// the leader is reachable, only its own is. Other followers often apply an entry a moment before this one.
+// the leader is reachable, only the leader's revision counts. Other followers often apply an entry a moment earlier.
 func (c *fetcher) IsPlacementSource(member string) bool {
 	_, leader := c.raft.LeaderWithID()
 	return leader == "" || string(leader) == member || c.isUnreachable(string(leader))

@@ -2,7 +2,10 @@ package coordinator
 
 import (
 	"math/rand/v2"
+	"slices"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"chainmail/coordinator/membership"
@@ -64,6 +67,35 @@ func TestRecoveryIsNotFetched(t *testing.T) {
 		c.leader().fsm.setFetched(&recovered)
 		if m := c.follower(); m.FetchPlacement(c.ctx) {
 			c.t.Errorf("got %v, want nothing newer", m.Placement())
+		}
+	})
+}
+
+// Any process with a certificate can become a non-voter, and claim to know the leader.
+func TestFetchTrustsNobodyElseWhileAVoterAnswers(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		ids := names(5)
+		c.grown(ids...)
+		leader := c.leader().id
+		ids = slices.DeleteFunc(ids, func(id string) bool { return id == leader })
+		for _, id := range []string{leader, ids[2], ids[3]} {
+			c.net.isolate(addrOf(id))
+		}
+		m := c.members[ids[0]]
+		c.eventually("no leader is known", func() bool { return m.Status().LeaderID == "" })
+		synctest.Wait()
+		var fetches, others atomic.Int32
+		c.net.loseAnswers(func(from, _ string, kind uint8) bool {
+			if from == addrOf(m.id) && kind == RequestFetch.Kind {
+				fetches.Add(1)
+			} else if from == addrOf(m.id) {
+				others.Add(1)
+			}
+			return false
+		})
+		m.FetchPlacement(c.ctx)
+		if fetches.Load() != 1 || others.Load() != 0 {
+			c.t.Errorf("got %d fetches and %d other requests, want one fetch from the remaining voter", fetches.Load(), others.Load())
 		}
 	})
 }

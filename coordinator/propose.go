@@ -240,7 +240,7 @@ func (c *Coordinator) Await(ctx context.Context, met func(*membership.Placement)
 	return nil
 }
 
-// CatchUp waits until this member has applied the leader's placement, for at most one heartbeat
+// CatchUp waits until this member knows the leader's placement, for at most one heartbeat
 // timeout or one second, whichever is longer. Without a leader it returns immediately.
 func (c *Coordinator) CatchUp(ctx context.Context) {
 	if !c.HasLeader() {
