@@ -135,6 +135,8 @@ func (c *cli) client() (*api.Client, error) {
 		return nil, usage("--cert-file needs --key-file, too (or CLUSTER_KEY_FILE)")
 	case c.keyFile != "" && c.cert == "":
 		return nil, usage("--key-file needs --cert-file, too (or CLUSTER_CERT_FILE)")
+	case c.cert != "" && c.ca == "":
+		return nil, usage("--cert-file needs --ca-file, too (or CLUSTER_CA_FILE)")
 	}
 	var tlsConfig *tls.Config
 	if c.ca != "" {
