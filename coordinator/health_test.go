@@ -68,9 +68,9 @@ func (p *changingPeers) isSure() bool {
 	return p.sure
 }
 
-func (p *changingPeers) Gone(string) (time.Time, bool)    { return time.Time{}, p.isSure() }
-func (p *changingPeers) Reached(string) (time.Time, bool) { return time.Time{}, false }
-func (p *changingPeers) Unknown(string) bool               { return !p.isSure() }
+func (p *changingPeers) UnreachableByAll(string) (time.Time, bool) { return time.Time{}, p.isSure() }
+func (p *changingPeers) Reached(string) (time.Time, bool)          { return time.Time{}, false }
+func (p *changingPeers) Unknown(string) bool                       { return !p.isSure() }
 
 // TestDeadMemberNeverAnswers changes what Config.Peers knows between any two calls. A dead member
 // that was marked up by mistake would never be removed.
