@@ -32,12 +32,12 @@ type share struct {
 	name    string // in metrics
 	account *budget.Account
 	percent int
-	// maxBytes caps the account, and is its limit if the memory has none. With 0, the percentage applies in any case.
+	// maxBytes caps the account, and is its limit if the memory has none. 0 means that only percent applies.
 	maxBytes int
 }
 
-// Besides the shares, poolPercent is lent to the accounts that serve bursts. The rest is for the buffers of
-// connections, which their number bounds.
+// poolPercent of the spare memory is lent to the accounts that serve bursts. The pool and the shares add up to
+// less than 100%, because the buffers of connections are in no account. The number of connections bounds them.
 const poolPercent = 9
 
 // shares is the memory budget of a member with the limits l. The accounts in borrowing also use the pool.
@@ -56,6 +56,7 @@ func shares(b *budget.Budget, l Limits) (fixed, borrowing []share) {
 	}
 	borrowing = []share{
 		{"replication", &b.Replication, 3, 256 << 20},
+		{"transfers", &b.Transfers, 2, 256 << 20},
 		{"writes", &b.Writes, 2, 64 << 20},
 		{"inbox", &b.Inbox, 1, 256 << 20},
 		{"outcomes", &b.Outcomes, 1, l.QueuedBytes/4 + 1},

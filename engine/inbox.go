@@ -42,11 +42,12 @@ const (
 	// core much longer than other messages. It is more than a peer has in flight: two pulls and
 	// one fetch for a step, and the same for a refill. The peer repeats those that are refused.
 	maxQueuedPulls = 8
-	// Below fewItems, and while less than half of an account is used, no sender can be refused. So they
-	// are not counted, which saves time.
+	// Below fewItems, no sender can be refused for the number of its messages.
 	fewItems = 1 << 10
-	// smallMessageBytes is a payload that takes no more memory than the rest of its message.
-	smallMessageBytes = 256
+	// Small messages may exceed a full account by overdraftBytes, so that locks are renewed and ordinary writes
+	// commit beside a flood of large ones. A message may take 1/overdraftDivisor of what is left of that.
+	overdraftBytes   = 1 << 20
+	overdraftDivisor = 64
 )
 
 // inbox is a worker's input queue. put always succeeds. It is for the member's own inputs, which
@@ -63,6 +64,7 @@ type inbox struct {
 	spare    []item
 	messages int             // messages in items; one item may hold several
 	bytes    [inputKinds]int // in items, for each of accounts
+	small    [inputKinds]int // the part of bytes that counts against overdraftBytes
 	accounts [inputKinds]*budget.Account
 	counted  int             // items[:counted] are accounted for in from
 	from     map[string]load // by sender; "" is this member itself
@@ -132,8 +134,9 @@ func (q *inbox) offer(it item) bool {
 	if has.messages >= maxQueue/q.workers-q.messages || l.pulls > 0 && has.pulls >= q.pulls {
 		return false
 	}
-	// Small calls and acknowledgements pass even if the account is full. Their number bounds them.
-	if n := l.bytes[kind]; n <= l.messages*smallMessageBytes {
+	left := overdraftBytes/q.workers - q.small[kind]
+	if n := l.bytes[kind]; n <= left && n/l.messages <= left/overdraftDivisor {
+		q.small[kind] += n
 		account.Charge(n)
 	} else if !account.Reserve(n, has.bytes[kind]) {
 		return false
@@ -253,6 +256,7 @@ func (q *inbox) swap() []item {
 	q.releaseTaken()
 	q.taken = q.bytes
 	q.bytes = [inputKinds]int{}
+	q.small = [inputKinds]int{}
 	if q.counted > 0 {
 		q.counted = 0
 		clear(q.from)

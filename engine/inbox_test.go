@@ -97,3 +97,44 @@ func TestPullsOfOneMember(t *testing.T) {
 }
 
 const maxData = 256 << 20
+
+// Large messages fill an account long before small ones do, and must not lock those out.
+func TestSmallMessagesPassAFullAccount(t *testing.T) {
+	for name, message := range map[string]func(bytes int) item{
+		"calls":   func(n int) item { return item{in: &core.Call{Request: protocol.Request{Body: make([]byte, n)}}} },
+		"answers": func(n int) item { return sent("a", &protocol.Answer{Result: protocol.Result{Body: make([]byte, n)}}) },
+		"pages":   func(n int) item { return sent("a", &protocol.Accept{Pages: []protocol.Page{{Data: make([]byte, n)}}}) },
+	} {
+		q := newInbox()
+		q.accounts[forCalls].Charge(maxData)
+		q.accounts[forPages].Charge(maxData)
+		taken := 0
+		for bytes := budget.SmallBytes; bytes > 100; bytes /= 4 {
+			n := flood(t, q, message(bytes))
+			if n == 0 {
+				t.Errorf("%s: got no room for %d bytes after a flood of larger messages", name, bytes)
+			}
+			taken += n * bytes
+		}
+		if taken > overdraftBytes || !q.offer(message(0)) {
+			t.Errorf("%s: got %d bytes beyond the account, want at most %d, and room for empty messages", name, taken, overdraftBytes)
+		}
+	}
+}
+
+func TestTransfersLeaveRoomForReplication(t *testing.T) {
+	b := new(budget.Budget)
+	b.Replication.SetLimit(1 << 20)
+	b.Transfers.SetLimit(1 << 20)
+	var calls inbox
+	var bulk transfers
+	calls.init(1, b)
+	bulk.init(1, b)
+	pages := []protocol.Page{{Data: make([]byte, 256<<10)}}
+	for _, source := range []string{"a", "b", "c", "d"} {
+		flood(t, &bulk.inbox, sent(source, &protocol.Fetched{Entries: []protocol.SentCopy{{Pages: pages}}}))
+	}
+	if !calls.offer(sent("e", &protocol.Accept{Pages: pages})) {
+		t.Error("got no room for a write")
+	}
+}

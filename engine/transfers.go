@@ -42,6 +42,7 @@ const (
 
 func (t *transfers) init(workers int, b *budget.Budget) {
 	t.inbox.init(workers, b)
+	t.accounts[forPages] = &b.Transfers // they wait while calls are served, and must not take the room of those
 	t.timer = time.NewTimer(0)
 }
 

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"net/http"
 	"net/netip"
@@ -70,8 +69,8 @@ type limitedConn struct {
 	limiter *connLimiter
 	from    netip.Prefix // invalid for a loopback address
 
-	// headerBytes is what was read since the last request or the TLS handshake, or negative while a request is held.
-	headerBytes atomic.Int64
+	headerBytes atomic.Int64 // memory for the unfinished handshake or header
+	blowUp      atomic.Int64 // what each further byte adds to headerBytes; 0 once the header is complete
 
 	// Guarded by limiter.mu.
 	counts *connCounts // of from
@@ -80,10 +79,10 @@ type limitedConn struct {
 }
 
 const (
-	// net/http holds a header of empty fields at headerBlowUp times its size. So a connection that waits for
-	// the rest of a header with more than smallHeaderBytes needs memory of the budget.
-	headerBlowUp     = 20
-	smallHeaderBytes = 2 << 10
+	// net/http holds a header of empty fields at headerBlowUp times its size.
+	headerBlowUp = 20
+	// A connection that holds more than smallHeaderBytes while it waits for the rest needs memory of the budget.
+	smallHeaderBytes = 40 << 10
 	// maxHeaderFields bounds the memory of a complete header, which a request may hold for minutes.
 	maxHeaderFields = 100
 )
@@ -92,15 +91,21 @@ var errHeaderMemory = errors.New("too many connections are sending long headers"
 
 func (c *limitedConn) Read(b []byte) (int, error) {
 	if before := int(c.headerBytes.Load()); before > smallHeaderBytes {
-		if !budget.HTTPHeaders.Reserve(headerBlowUp*before, 0) {
+		if !budget.HTTPHeaders.Reserve(before, 0) {
 			c.limiter.countRefusal(errHeaderMemory.Error(), c)
 			return 0, errHeaderMemory
 		}
-		defer budget.HTTPHeaders.Release(headerBlowUp * before)
+		defer budget.HTTPHeaders.Release(before)
 	}
 	n, err := c.Conn.Read(b)
-	c.headerBytes.Add(int64(n))
+	c.headerBytes.Add(int64(n) * c.blowUp.Load())
 	return n, err
+}
+
+// countReads begins a new count of headerBytes.
+func (c *limitedConn) countReads(blowUp int64) {
+	c.headerBytes.Store(0)
+	c.blowUp.Store(blowUp)
 }
 
 // limitHeaderFields refuses the requests with more than maxHeaderFields, and passes the others to h.
@@ -191,8 +196,13 @@ func beneathTLS(conn net.Conn) *limitedConn {
 // trackState is the http.Server.ConnState hook.
 func (l *connLimiter) trackState(conn net.Conn, s http.ConnState) {
 	c := beneathTLS(conn)
-	if s == http.StateIdle {
-		c.headerBytes.Store(0)
+	switch _, isTLS := conn.(*tls.Conn); {
+	case s == http.StateNew && isTLS: // until the handshake ends
+		c.countReads(1)
+	case s == http.StateNew, s == http.StateIdle:
+		c.countReads(headerBlowUp)
+	default: // net/http keeps reading during a request, and cancels it if a read fails
+		c.countReads(0)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -214,7 +224,6 @@ func (l *connLimiter) hold(r *http.Request) bool {
 	isHeld := !isFull && !isAddressFull
 	if isHeld {
 		l.setState(c, connHeld)
-		c.headerBytes.Store(math.MinInt64)
 	}
 	l.mu.Unlock()
 	if !isHeld {

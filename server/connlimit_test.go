@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 )
 
 // rawCaller is one connection to an HTTP server.
@@ -230,5 +233,37 @@ func TestServerOutlastsLackOfDescriptors(t *testing.T) {
 	addr := limitedServer(t, http.HandlerFunc(streams), 8, func(l net.Listener) net.Listener { return &exhaustedListener{Listener: l} })
 	if got := dialRaw(t, addr).ask(rawRequest("GET /")); got != http.StatusOK {
 		t.Errorf("got the status %d, want 200", got)
+	}
+}
+
+func TestOnlyUnfinishedHeadersNeedTheBudget(t *testing.T) {
+	const bytes = 3000 // more than a small header, and less than a small handshake
+	for name, c := range map[string]struct {
+		isTLS  bool
+		states []http.ConnState
+		want   int64
+	}{
+		"first header": {false, []http.ConnState{http.StateNew}, bytes * headerBlowUp},
+		"next header":  {true, []http.ConnState{http.StateNew, http.StateActive, http.StateIdle}, bytes * headerBlowUp},
+		"handshake":    {true, []http.ConnState{http.StateNew}, bytes},
+		"body":         {false, []http.ConnState{http.StateNew, http.StateActive}, 0},
+	} {
+		near, far := net.Pipe()
+		limiter := newConnLimiter(hclog.NewNullLogger(), 8)
+		limited, _ := limiter.add(near)
+		var conn net.Conn = limited
+		if c.isTLS {
+			conn = tls.Server(limited, nil)
+		}
+		for _, s := range c.states {
+			limiter.trackState(conn, s)
+			go far.Write(make([]byte, bytes))
+			if _, err := io.ReadFull(limited, make([]byte, bytes)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := limited.headerBytes.Load(); got != c.want {
+			t.Errorf("%s: got %d bytes, want %d", name, got, c.want)
+		}
 	}
 }

@@ -161,9 +161,9 @@ func listenTLS(l net.Listener, c *pki.Set, tokens bool) net.Listener {
 		auth = tls.VerifyClientCertIfGiven
 	}
 	return tls.NewListener(l, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		handshakeEnds := func(tls.ConnectionState) error { // its bytes are no header
+		handshakeEnds := func(tls.ConnectionState) error { // the first header follows
 			if limited, ok := hello.Conn.(*limitedConn); ok {
-				limited.headerBytes.Store(0)
+				limited.countReads(headerBlowUp)
 			}
 			return nil
 		}

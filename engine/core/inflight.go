@@ -86,5 +86,6 @@ func (o *owner) mustWaitForMemory(s *slot, h *queuedMessage) bool {
 	}
 	// The work in flight may wait for the calls of handlers and of the library.
 	mayWait := !h.IsFromActor && (!protocol.IsInternal(h.Method) || protocol.MethodOf(h.Method).IsWatch)
+	// A reservation of no bytes only compares with the limit, and counts the refusal.
 	return mayWait && !o.env.total.LargeStates.ReserveWithin(0, o.env.cfg.Limits.LargeBytes-1)
 }

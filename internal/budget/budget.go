@@ -16,6 +16,7 @@ type Budget struct {
 	BlockCache Account // the cache and the memtables of Pebble
 
 	Replication Account // pages from other members that wait for a core
+	Transfers   Account // the same for the handoff, and for comparisons between replicas
 	Loads       Account // copies that were read from the store, and wait for a core
 	Writes      Account // pages on their way to the disk, and in the messages that wait for them
 	Inbox       Account // calls and answers that wait for a core
@@ -85,7 +86,7 @@ const unlimited = math.MaxInt / 4
 func (a *Account) SetLimit(bytes int) { a.terms.Store(&terms{share: cmp.Or(bytes, unlimited)}) }
 
 // Lend lets some accounts together exceed their limits by the given bytes, until their limits are set again.
-// The map has the most that each may use.
+// The keys of maxBytes are these accounts, and its values their limits with what they borrow.
 func Lend(bytes int, maxBytes map[*Account]int) {
 	p := &pool{bytes, slices.Collect(maps.Keys(maxBytes))}
 	for a, maximum := range maxBytes {
@@ -123,13 +124,13 @@ func (a *Account) Used() int { return int(a.used.Load()) }
 func (a *Account) Refusals() uint64 { return a.refusals.Load() }
 
 // Reserve adds n bytes for a caller that has held bytes of the account already. It reports false instead
-// if no more than held bytes are free.
+// unless Used() + held < Limit(). So one caller gets about half of the account, and the next half of the rest.
 func (a *Account) Reserve(n, held int) bool {
 	limit := a.Share()
 	if a.Used()+held >= limit/2 { // below that, a look at the other accounts would only cost time
 		limit = a.Limit()
 	}
-	return a.ReserveWithin(n, limit-held+n-1)
+	return a.ReserveWithin(n, limit-held-1+n) // n does not count, so that even the largest message fits
 }
 
 // ReserveWithin adds n bytes, and reports false instead if more than maxBytes would be used then.

@@ -10,6 +10,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/peer"
+	"chainmail/internal/scan"
 	"chainmail/rpc"
 )
 
@@ -93,7 +94,11 @@ func (e *env) answerScan(ctx context.Context, q *protocol.Request) ([]byte, erro
 			return e.pollMember(ctx, member, q.Key, after)
 		}
 	} else if list, ok := calls.ParseListQuery(q); ok {
-		list.IsExternal = q.IsExternal
+		if q.IsExternal {
+			var release func()
+			ctx, release = scan.WithPermit(ctx, &e.Caller.Budget.Listings)
+			defer release()
+		}
 		page, err := e.Scanner.Scan(ctx, list)
 		return calls.AppendPage(nil, page), err
 	}

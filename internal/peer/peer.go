@@ -113,7 +113,7 @@ func (m *Mux) Handles(kind uint8) bool { return m.routes[kind] != nil }
 func (m *Mux) IsRateLimited(kind uint8) bool { return m.Handles(kind) && m.routes[kind].isRateLimited }
 
 // Authorize returns ErrDenied unless a sender may make a request. roles need not include Anyone and Subject.
-// Only a Listed sender learns that a kind is not known, from Answer.
+// An unknown kind is denied too, except to a Listed sender, whom Answer then tells that it is unknown.
 func (m *Mux) Authorize(sender string, roles Role, kind uint8, payload []byte) error {
 	r := m.routes[kind]
 	if r == nil {

@@ -4,6 +4,7 @@
 // has. Only for a key whose replicas disagree, or that may have expired, does it ask the owner.
 //
 //	list.go                  listings and queries, and the rule for majorities
+//	permit.go                the memory of listings for callers outside the program
 //	settle.go                keys whose replicas disagree, and large copies
 //	snapshot.go, buckets.go  backups, which compare sums and read each copy from one replica
 //	answers.go               what the answers of members have in common

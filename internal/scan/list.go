@@ -55,7 +55,6 @@ func (r *Scanner) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, 
 // unavailable until a majority of every key's replicas has built the index.
 func (r *Scanner) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage, error) {
 	list := listQuery{ListQuery: admin.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit}, index: protocol.ByName}
-	list.isExternal = q.IsExternal
 	if q.Index != "" {
 		list.index = protocol.ByTerm
 		list.secondary = q.Index
@@ -83,22 +82,15 @@ type listQuery struct {
 	before    string // see protocol.CopyQuery
 	direction protocol.Direction
 
-	isExternal, skipsDuplicates bool // see calls.ListQuery
+	skipsDuplicates bool // see calls.ListQuery
 }
 
 func (r *Scanner) list(ctx context.Context, q listQuery) (out admin.ListPage, err error) {
 	q.Limit = max(q.Limit, 1)
 	failure := rpc.Error{Type: q.Type, Key: q.Prefix + "*", Method: "list"}
 	err = r.retry(ctx, failure, func(ctx context.Context, try int) error {
-		// The listings of clients and HTTP callers share a memory budget. A page takes memory before its
-		// size is known. The permit is for one attempt, so that queries that wait for an index keep no
-		// others out.
-		if q.isExternal {
-			release, ok := r.Caller.Budget.Listings.Acquire(ctx, calls.MaxPageBytes)
-			defer release()
-			if !ok {
-				return retryLater("member %s serves too many listings; ask for fewer at a time", r.ID)
-			}
+		if !permitOf(ctx).acquire(ctx) {
+			return retryLater("member %s serves too many listings; ask for fewer at a time", r.ID)
 		}
 		for {
 			page, after, err := r.page(ctx, q, try)
@@ -135,6 +127,7 @@ func (r *Scanner) retry(ctx context.Context, failure rpc.Error, attempt func(con
 		}
 		// An immediate retry skips the silent members, so it needs no pause and no longer timeout.
 		if !retry.immediately {
+			permitOf(ctx).release()
 			syncx.Sleep(ctx, retryBackoff.Delay(try))
 			try++
 		}

@@ -17,6 +17,7 @@ import (
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/schema"
 	"chainmail/internal/member"
+	"chainmail/internal/scan"
 )
 
 // actorHandlers serves the routes that call, watch, list, save and restore actors.
@@ -242,7 +243,8 @@ func (h *actorHandlers) list(ctx context.Context, r *http.Request, _ NoBody) (Pa
 			strings.Join(h.types.typeNames(), ", "), typ)
 	}
 	query := admin.ListQuery{Type: typ, Member: member, Prefix: q.Get("prefix"), After: q.Get("after"), Limit: limitParam(r)}
-	defer h.long.enterListing(ctx)()
+	ctx, release := scan.WithPermit(ctx, &h.long.budget.Listings)
+	defer release()
 	p, err := h.node.List(ctx, query)
 	if err != nil {
 		return Page{}, listHints.apply(err)

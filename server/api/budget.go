@@ -36,9 +36,9 @@ func meterBody(w http.ResponseWriter, r *http.Request, a *budget.Account, maxByt
 func (b *meteredBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.read += n
-	// The length was not announced, or middleware decompresses the body. It may have any size then.
+	// The length was not announced, or middleware decompresses the body. The reader's buffer doubles as it grows.
 	if b.read > max(b.memory.Held(), budget.SmallBytes) {
-		if err := b.reserve(b.maxBytes); err != nil {
+		if err := b.reserve(min(2*b.read, b.maxBytes)); err != nil {
 			return 0, err
 		}
 	}

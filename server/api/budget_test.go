@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -104,4 +105,15 @@ func TestBodiesAreBounded(t *testing.T) {
 		}
 	}
 	used(0)
+}
+
+func TestUnannouncedBodyReservesLittleMoreThanItHas(t *testing.T) {
+	const size = 2 * budget.SmallBytes
+	var account budget.Account
+	r := httptest.NewRequest(http.MethodPost, "/", io.MultiReader(strings.NewReader(strings.Repeat("x", size))))
+	release, err := meterBody(httptest.NewRecorder(), r, &account, 100*size)
+	defer release()
+	if _, readErr := io.ReadAll(r.Body); err != nil || readErr != nil || account.Used() < size || account.Used() > 2*size {
+		t.Errorf("got %d bytes and the errors %v, %v, want %d to %d bytes", account.Used(), err, readErr, size, 2*size)
+	}
 }

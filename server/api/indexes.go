@@ -10,6 +10,7 @@ import (
 	"chainmail/admin"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/scan"
 )
 
 // Hit is a key that a query of an index has found. Value has the same format as in Item.
@@ -63,7 +64,8 @@ func (h *actorHandlers) find(ctx context.Context, r *http.Request, _ NoBody) (Hi
 		page.Count = &n
 		return page, findHints.apply(err)
 	}
-	defer h.long.enterListing(ctx)()
+	ctx, release := scan.WithPermit(ctx, &h.long.budget.Listings)
+	defer release()
 	size, last := 0, ""
 	for x, err := range t.Find(ctx, h.node, q) {
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"chainmail/admin"
+	"chainmail/internal/scan"
 )
 
 // MessageRef selects the durable messages of one sender that an operator retries or discards: a
@@ -25,7 +26,8 @@ func (h *actorHandlers) listMessages(ctx context.Context, r *http.Request, _ NoB
 	if q.Key != "" && q.Type == "" {
 		return admin.MessagePage{}, problem("bad-request", "key needs the parameter type too")
 	}
-	defer h.long.enterListing(ctx)()
+	ctx, release := scan.WithPermit(ctx, &h.long.budget.Listings)
+	defer release()
 	page, err := h.node.Admin().Messages().List(ctx, q)
 	if has, _, _ := h.auth.rights(r); has < Operate { // an encoded message also has the fields that JSON hides
 		for i := range page.Messages {

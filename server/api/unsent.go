@@ -11,6 +11,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/budget"
+	"chainmail/internal/scan"
 	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
@@ -204,15 +205,10 @@ func (s *stream) Do(ctx context.Context, c calls.Call) (protocol.Result, error) 
 func (s *stream) read(ctx context.Context, c calls.Call) (protocol.Result, error) {
 	if c.Method == protocol.ListMethod {
 		if q, _ := calls.ParseListQuery(&c.Request); q.Limit > 1 {
-			defer s.long.enterListing(ctx)()
+			var release func()
+			ctx, release = scan.WithPermit(ctx, &s.long.budget.Listings)
+			defer release()
 		}
 	}
 	return s.Sender.Do(ctx, c)
-}
-
-// enterListing waits until the API may gather another page of keys, which takes memory before its
-// size is known. If ctx ends first, the caller's listing fails by itself.
-func (l *longRequests) enterListing(ctx context.Context) (exit func()) {
-	exit, _ = l.budget.Listings.Acquire(ctx, calls.MaxPageBytes)
-	return exit
 }

@@ -79,7 +79,8 @@ func (h *actorHandlers) listRuns(ctx context.Context, r *http.Request, _ NoBody)
 			return RunPage{}, problem("rejected", "member %s has no workflow %q; it has %q", h.node.ID(), name, all)
 		}
 	}
-	defer h.long.enterListing(ctx)()
+	ctx, release := scan.WithPermit(ctx, &h.long.budget.Listings)
+	defer release()
 	for _, name := range names {
 		t := h.types.custom[name]
 		for _, group := range l.groups(t) {

@@ -47,9 +47,6 @@ type ListQuery struct {
 	Limit           int
 	// SkipsDuplicates omits the keys whose value in a unique index belongs to another key.
 	SkipsDuplicates bool
-	// IsExternal makes the query wait for the memory that the listings of all clients share. The
-	// member sets it, so it is not encoded.
-	IsExternal bool
 }
 
 // MaxListItems is the maximum number of keys that one listing request returns.
