@@ -87,11 +87,11 @@ func (d *durable) add(x core.Effect) {
 	switch x := x.(type) {
 	case *core.Send:
 		d.messages = append(d.messages, x.Msg)
-		d.size += loadOfMessage(x.Msg.Body).bytes[forPages]
+		d.size += protocol.PageDataOf(x.Msg.Body)
 	case *core.Persist:
 		d.puts = append(d.puts, x.Puts...)
 		for i := range x.Puts {
-			d.size += pageData(x.Puts[i].Pages)
+			d.size += protocol.PageData(x.Puts[i].Pages)
 		}
 	}
 }

@@ -165,7 +165,7 @@ func loadOf(in core.Input) (sender string, l load) {
 	case *core.Call:
 		return "", load{messages: 1, bytes: [inputKinds]int{forCalls: len(in.Body)}}
 	case *core.Loaded:
-		return "", load{messages: 1, bytes: [inputKinds]int{forLoads: pageData(in.Copy.Pages)}}
+		return "", load{messages: 1, bytes: [inputKinds]int{forLoads: protocol.PageData(in.Copy.Pages)}}
 	case *core.Recv:
 		return in.Msg.From, loadOfMessage(in.Msg.Body)
 	case *core.Group:
@@ -184,36 +184,12 @@ func loadOfMessage(b protocol.Body) load {
 		l.bytes[forCalls] = len(b.Body)
 	case *protocol.Answer:
 		l.bytes[forCalls] = len(b.Result.Body)
-	case *protocol.Accept:
-		l.bytes[forPages] = pageData(b.Pages)
-	case *protocol.Promise:
-		l.bytes[forPages] = pageData(b.Pages)
-	case *protocol.RangesCopied:
-		l.bytes[forPages] = copyData(b.Entries)
-	case *protocol.KeyPulled:
-		l.bytes[forPages] = copyData(b.Entries)
-	case *protocol.Fetched:
-		l.bytes[forPages] = copyData(b.Entries)
-	case *protocol.Offer:
-		l.bytes[forPages] = copyData(b.Entries)
 	case *protocol.CopyRanges, *protocol.DiffRanges, *protocol.Fetch, *protocol.Compare:
 		l.pulls = 1
+	default:
+		l.bytes[forPages] = protocol.PageDataOf(b)
 	}
 	return l
-}
-
-func copyData(entries []protocol.SentCopy) (n int) {
-	for i := range entries {
-		n += pageData(entries[i].Pages)
-	}
-	return n
-}
-
-func pageData(pages []protocol.Page) (n int) {
-	for i := range pages {
-		n += len(pages[i].Data)
-	}
-	return n
 }
 
 // wakeLoop wakes the worker's goroutine, so that it processes the queued inputs.

@@ -56,7 +56,7 @@ func (l *loader) load(e *Engine, k protocol.Key) {
 	}
 	defer account.Release(expected) // the inbox charges the real size
 	stored, err := e.cfg.Store.Get(k)
-	l.expectedBytes.Store(max(int64(pageData(stored.Pages)), l.expectedBytes.Load()*63/64))
+	l.expectedBytes.Store(max(int64(protocol.PageData(stored.Pages)), l.expectedBytes.Load()*63/64))
 	e.give(&core.Loaded{Copy: stored, Err: err})
 }
 

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -33,11 +34,12 @@ const (
 )
 
 // Callers with permission fill all accounts of a member at once, and use all its connections. The member must
-// stay within its memory, renew a lock and answer health checks.
+// stay within its memory, renew a lock and answer health checks. The program holds ballast for the accounts
+// that are not listed at the end.
 func TestFullBudgetFitsTheMemoryLimit(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
-	c := startCluster(t, 3, process.Settings{Store: "pebble", Multiplier: 1,
-		Extra: fmt.Sprintf("limits {\n  memory = \"%d\"\n}\nmembership {\n  down_after = \"5s\"\n}\n", memoryLimit)})
+	c := startClusterWith(t, build(t, "..", "./integration/internal/member/full"), 3, process.Settings{Store: "pebble", Multiplier: 1,
+		Extra: fmt.Sprintf("limits {\n  memory = \"%d\"\n}\nmembership {\n  down_after = \"5s\"\n}\n", memoryLimit)}, nil)
 	f := &flood{member: c.members[0], value: make([]byte, largeBytes)}
 	rand.NewChaCha8([32]byte{}).Read(f.value)
 	holder, probes := f.dial(t.Context(), nil), &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}
@@ -57,9 +59,10 @@ func TestFullBudgetFitsTheMemoryLimit(t *testing.T) {
 	defer stop()
 	fullest := map[string]float64{}
 	f.startWatchers(ctx) // they would not get through the flood
-	c.until("the watchers have filled their accounts", func(context.Context) (bool, string) {
+	c.must(f.member.Signal(syscall.SIGUSR1))
+	c.until("watchers and messages have filled their accounts", func(context.Context) (bool, string) {
 		noteAccounts(get("/metrics"), fullest)
-		return fullest["http_watchers"] >= 0.7 && fullest["changes"] >= 0.7, fmt.Sprint(fullest)
+		return fullest["http_watchers"] >= 0.7 && fullest["changes"] >= 0.7 && fullest["mailboxes"] >= 0.7, fmt.Sprint(fullest)
 	})
 	clear(fullest)
 	time.AfterFunc(30*time.Second, stop)
@@ -71,19 +74,21 @@ func TestFullBudgetFitsTheMemoryLimit(t *testing.T) {
 		}
 	})
 	for syncx.Sleep(ctx, 500*time.Millisecond) {
-		_, err := lock.Acquire.Ask(waitContext(t), holder, "leader", lock.Request{Holder: "me", TTL: 600_000})
+		_, err := lock.Acquire.Ask(waitContext(t), holder, "leader", lock.Request{Holder: strings.Repeat("me", 100), TTL: 600_000})
 		if err != nil {
 			t.Errorf("renew the lock: %v", err)
 		}
-		get("/readyz")
+		// A member that is short of memory is not ready, but it must say so.
+		if text := get("/readyz"); text != "ok\n" && !strings.Contains(text, "memory") {
+			t.Errorf("/readyz: got %q, want ok or the state of its memory", text)
+		}
 		noteAccounts(get("/metrics"), fullest)
 	}
 	t.Logf("peak of %d MiB, %.2f times the limit; fullest accounts: %v", peak.Load()>>20, float64(peak.Load())/memoryLimit, fullest)
 	if peak.Load() > memoryLimit*11/10 {
 		t.Errorf("got %d MiB, want at most 1.1 times %d MiB", peak.Load()>>20, memoryLimit>>20)
 	}
-	for _, name := range []string{"key_cache", "block_cache", "replication", "writes", "inbox", "loads", "large_states",
-		"changes", "listings",
+	for _, name := range []string{"key_cache", "block_cache", "writes", "inbox", "mailboxes", "loads", "large_states", "listings",
 		"client_requests", "client_answers", "http_requests", "http_headers", "http_answers", "http_watchers"} {
 		if fullest[name] < 0.7 {
 			t.Errorf("the account %s was at most %.2f full, so the test has shown too little", name, fullest[name])

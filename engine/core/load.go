@@ -51,6 +51,7 @@ func (c *copies) await(m *protocol.Message, k protocol.Key) *slot {
 		return s
 	}
 	s.loading.requests = append(s.loading.requests, *m)
+	c.env.total.chargeWaiting(m, 1)
 	return nil
 }
 
@@ -69,6 +70,7 @@ func (c *Core) loaded(in *Loaded) {
 	c.env.total.loading.release(len(requests))
 	hits := c.copies.cache.hits
 	for i := range requests {
+		c.env.total.chargeWaiting(&requests[i], -1)
 		c.receive(&requests[i])
 	}
 	c.copies.cache.hits = hits // these requests were misses

@@ -46,6 +46,7 @@ func (p *parked) add(m protocol.Message) {
 	switch {
 	case p.env.total.parked.tryAcquire(maxParked):
 		p.messages = append(p.messages, p.withArrivalTime(m))
+		p.env.total.chargeWaiting(&m, 1)
 		if ask {
 			p.watch(b.Deadline)
 		}
@@ -91,6 +92,7 @@ func (p *parked) expire() {
 		}
 		left--
 		p.env.total.parked.release(1)
+		p.env.total.chargeWaiting(&m, -1)
 		why := fmt.Sprintf("member %s does not have placement %d yet", p.env.cfg.Self, m.Version)
 		p.cluster.refuse(m.From, b.ID, protocol.CodeUnavailable, why)
 		return true

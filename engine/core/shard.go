@@ -110,3 +110,13 @@ func (t *total) add(messages, bytes int) {
 	t.messages.Add(int64(messages))
 	t.Mailboxes.Charge(bytes)
 }
+
+// chargeWaiting adds the data of a request that has to wait to the account on which it has arrived, or takes
+// it off if sign is -1. So the member refuses further large requests while many are waiting.
+func (t *total) chargeWaiting(m *protocol.Message, sign int) {
+	if ask, isAsk := m.Body.(*protocol.Ask); isAsk {
+		t.Inbox.Charge(sign * len(ask.Body))
+	} else {
+		t.Replication.Charge(sign * protocol.PageDataOf(m.Body))
+	}
+}

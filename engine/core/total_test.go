@@ -134,3 +134,31 @@ func TestPullsInFlightAreLimited(t *testing.T) {
 		t.Errorf("got pulls to %v, want b, c and d", asked)
 	}
 }
+
+// Requests leave the inbox when a core takes them. Thousands of large ones could then wait outside the budget.
+func TestWaitingRequestsStayInTheBudget(t *testing.T) {
+	const bytes = 1000
+	s := newScene(3, func(string) *contents { return nil })
+	a, key := s.cores["a"], protocol.Key{Type: "t", Name: "cold"}
+	check := func(what string, wantPages, wantCalls int) {
+		t.Helper()
+		if pages, calls := a.env.total.Replication.Used(), a.env.total.Inbox.Used(); pages != wantPages || calls != wantCalls {
+			t.Errorf("%s: got %d bytes of pages and %d of calls, want %d and %d", what, pages, calls, wantPages, wantCalls)
+		}
+	}
+	stamp := writtenBy("b", 2, 1).Stamp
+	for _, b := range []protocol.Body{
+		&protocol.Accept{Op: 1, Key: key, Stamp: stamp, Pages: []protocol.Page{{Data: make([]byte, bytes)}}},
+		&protocol.Ask{ID: 1, Request: protocol.Request{Key: key, Body: make([]byte, bytes)}, Deadline: 10 * ms},
+	} {
+		a.Step(0, &Recv{protocol.Message{From: "b", FromInc: 2, To: "a", Version: 5, Body: b}}, nil)
+	}
+	check("without a placement", bytes, bytes)
+	a.Step(20*ms, &Tick{}, nil)
+	check("after the call's deadline", bytes, 0)
+	a.Step(20*ms, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", nil)}, nil)
+	a.Step(30*ms, &Tick{}, nil)
+	check("while the copy is loaded", bytes, 0)
+	a.Step(30*ms, &Loaded{Copy: protocol.StoredCopy{Key: key}}, nil)
+	check("at the end", 0, 0)
+}

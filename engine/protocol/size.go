@@ -122,3 +122,34 @@ func (e *Execute) sizeAfter(changes []Change) CopySize {
 	}
 	return size
 }
+
+// PageData returns the bytes of the data of pages, without their names.
+func PageData(pages []Page) (n int) {
+	for i := range pages {
+		n += len(pages[i].Data)
+	}
+	return n
+}
+
+// PageDataOf returns PageData of all pages in a message.
+func PageDataOf(b Body) (n int) {
+	var entries []SentCopy
+	switch b := b.(type) {
+	case *Accept:
+		return PageData(b.Pages)
+	case *Promise:
+		return PageData(b.Pages)
+	case *RangesCopied:
+		entries = b.Entries
+	case *KeyPulled:
+		entries = b.Entries
+	case *Fetched:
+		entries = b.Entries
+	case *Offer:
+		entries = b.Entries
+	}
+	for i := range entries {
+		n += PageData(entries[i].Pages)
+	}
+	return n
+}

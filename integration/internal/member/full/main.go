@@ -1,0 +1,58 @@
+// Command full is a member for the test that fills the whole memory budget. After SIGUSR1, it fills the mailboxes
+// with its own messages. It holds ballast for the accounts that no caller can keep full.
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+	"chainmail/internal/budget"
+	"chainmail/internal/member"
+	"chainmail/server"
+)
+
+var slow = actor.NewType("slow", actor.Options[struct{}]{})
+
+var hang = actor.Handle(slow, "hang", func(ctx context.Context, _ *struct{}, _ []byte) (actor.None, error) {
+	<-ctx.Done()
+	return actor.None{}, ctx.Err()
+})
+
+var ballast [][]byte
+
+func setup(ctx context.Context, n *chainmail.Node, _ *http.ServeMux) error {
+	b := &member.Of(n).Caller.Budget
+	for _, a := range []*budget.Account{&b.Replication, &b.Transfers, &b.Outcomes, &b.Changes, &budget.ApplicationRequests} {
+		ballast = append(ballast, bytes.Repeat([]byte{1}, a.Share())) // zeros would not be resident
+	}
+	begin := make(chan os.Signal, 1)
+	signal.Notify(begin, syscall.SIGUSR1)
+	go func() {
+		<-begin
+		ctx, done := context.WithTimeout(ctx, time.Minute) // the messages wait that long
+		defer done()
+		body := make([]byte, 100<<10)
+		for ctx.Err() == nil && b.Mailboxes.Used() < b.Mailboxes.Limit()*8/10 { // the test's callers need the rest
+			key := fmt.Sprint(rand.IntN(30))
+			if at, _ := n.Admin().Locate("slow", key); at.Owner == n.ID() {
+				hang.Tell(ctx, n, key, body)
+			}
+		}
+	}()
+	return nil
+}
+
+func main() {
+	os.Exit(server.Run(server.Program{Types: []actor.Registered{slow, lock.Type, queue.Type}, Setup: setup}))
+}
