@@ -65,7 +65,7 @@ func (m Member) StateText() string {
 }
 
 // State is a member's position in its life cycle. Only entries of the Raft log change it. It says
-// nothing about the member's health. docs/protocol.md has the transitions.
+// nothing about the member's health. docs/internals/membership.md has the transitions.
 type State uint8
 
 const (

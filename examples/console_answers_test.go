@@ -112,3 +112,25 @@ func TestConsoleAbortsWhatItAskedAbout(t *testing.T) {
 		t.Error("the console has aborted nothing")
 	}
 }
+
+// Red means trouble, so no ID gives a healthy member that color.
+func TestConsoleShowsNoHealthyMemberInRed(t *testing.T) {
+	var members []string
+	for i := range 200 {
+		members = append(members, fmt.Sprintf(`{"id": "m%d", "state": "active", "reachable": true, "copies": 0},`, i))
+	}
+	many := strings.Replace(overview("null"), `{"id": "d"`, strings.Join(members, "")+`{"id": "d"`, 1)
+	b := openConsole(t, map[string]func() string{"/v1/overview": func() string { return many }})
+	b.shows("members", "m199 up")
+	var red []string
+	b.run(`[...document.querySelectorAll("#members th button")].filter(x => {
+		const pen = document.createElement("canvas").getContext("2d");
+		pen.fillStyle = getComputedStyle(x, "::before").backgroundColor;
+		pen.fillRect(0, 0, 1, 1);
+		const [r, g, b] = pen.getImageData(0, 0, 1, 1).data;
+		return r > 1.25 * g && r > b;
+	}).map(x => x.innerText)`, &red)
+	if len(red) > 0 {
+		t.Errorf("these healthy members are red: %q", red)
+	}
+}

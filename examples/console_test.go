@@ -141,11 +141,11 @@ func TestConsole(t *testing.T) {
 
 	nodes[2].Admin().Crash()
 	b.shows("health", "c is down")
-	b.await(`document.title == "c is down"`)
+	b.await(`document.title == "Member c is down"`)
 	b.readable("down")
 }
 
-// readable checks that the page fits on a phone, that all texts have enough contrast in both
+// readable checks that the page and its tables fit on a phone, that all texts have enough contrast in both
 // themes, that all controls have accessible names, and that hostile has not become markup.
 func (b *browser) readable(page string) {
 	b.t.Helper()
@@ -155,12 +155,22 @@ func (b *browser) readable(page string) {
 	if b.run("document.documentElement.scrollWidth", &width); width > 360 {
 		b.t.Errorf("on a screen of 360 pixels, the page %s has %d", page, width)
 	}
-	b.call("Emulation.setDeviceMetricsOverride",
-		map[string]any{"width": 1100, "height": 1100, "deviceScaleFactor": 1, "mobile": false}, nil)
+	for _, width := range []int{360, 768, 900, wideWindow} {
+		b.resize(width)
+		var cutOff []string
+		if b.run(overflowing, &cutOff); len(cutOff) > 0 {
+			b.t.Errorf("on a screen of %d pixels, the page %s cuts off %.60q", width, page, cutOff)
+		}
+	}
 	for _, theme := range []string{"light", "dark"} {
 		b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{
 			{"name": "prefers-color-scheme", "value": theme}, {"name": "prefers-reduced-motion", "value": "reduce"},
 		}}, nil)
+		b.resize(390)
+		b.screenshot(page + "-narrow-" + theme)
+		b.resize(768)
+		b.screenshot(page + "-medium-" + theme)
+		b.resize(wideWindow)
 		b.screenshot(page + "-" + theme)
 		var faint []string
 		if b.run(contrast, &faint); len(faint) > 0 {
@@ -185,6 +195,18 @@ func (b *browser) readable(page string) {
 		b.t.Errorf("the page has only %d controls and pictures", controls)
 	}
 }
+
+// wideWindow is a width in pixels at which tables have a row of headings.
+const wideWindow = 1100
+
+func (b *browser) resize(width int) {
+	b.call("Emulation.setDeviceMetricsOverride",
+		map[string]any{"width": width, "height": 1100, "deviceScaleFactor": 1, "mobile": false}, nil)
+}
+
+// overflowing returns the texts of the tables and cells that one must scroll sideways to read.
+const overflowing = `[...document.querySelectorAll(":has(> table), td > div")]
+	.filter(x => x.scrollWidth > x.clientWidth + 1).map(x => x.innerText)`
 
 // contrast returns the visible texts whose contrast with their background is below 4.5, the least
 // that WCAG 2 allows (level AA).
@@ -230,6 +252,7 @@ func TestConsoleDrawsARun(t *testing.T) {
 	b := openPage(t, serveConsole(t, n)+"#/workflows")
 	b.login("look")
 	b.shows("runs", "a/"+hostile)
+	b.readable("hostile-runs")
 	b.choose("#runs tbody a")
 	b.shows("run", "panicked: a mistake")
 	b.shows("steps", hostile+" succeeded")
@@ -310,9 +333,10 @@ func TestConsoleShowsAndCallsActors(t *testing.T) {
 		}
 	}
 	b := openPage(t, serveConsole(t, n)+"#/actors/shop")
+	b.resize(wideWindow)
 	b.login("look")
 	b.shows("keys", hostile)
-	b.shows("keys", `State " " `)
+	b.shows("keys", `Owner " " 1000`)
 	b.shows("keys", "%ff (not UTF-8)")
 	b.readable("hostile-keys")
 	for i := range keys {
@@ -345,5 +369,108 @@ func TestConsoleShowsAndCallsActors(t *testing.T) {
 	b.readable("actor")
 	b.choose(`nav [href="#/actors"]`)
 	b.shows("dead", `"lost <img src=x`)
+	b.shows("indexes", "No type has an index")
 	b.readable("dead-letters")
+}
+
+// The console has a column for each field, in the order of the struct, and finds keys through indexes.
+func TestConsoleListsAndFindsKeys(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	type customer struct {
+		Name   string
+		Email  string `json:"email"`
+		Secret string `json:"-"`
+		Usage  actor.Map[string, int]
+		Age    int
+	}
+	customers := actor.NewType("customer", actor.Options[customer]{})
+	actor.Unique(customers, "email", func(c *customer) []string { return []string{c.Email} })
+	actor.Index(customers, "age", func(c *customer) []int { return []int{c.Age} })
+	create := actor.Handle(customers, "create", func(_ context.Context, c *customer, i int) (actor.None, error) {
+		c.Name = "Ada Lovelace"
+		c.Email = fmt.Sprintf("ada+%d&co@example.com", i)
+		c.Secret = "secret"
+		c.Age = 36
+		c.Usage.Set("calls", i)
+		return actor.None{}, nil
+	})
+	n := startDev(t, customers)
+	for i := range 52 {
+		if _, err := create.Ask(t.Context(), n, fmt.Sprintf("c%02d", i), i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := n.Counter().Add(t.Context(), "visits", 7); err != nil {
+		t.Fatal(err)
+	}
+	b := openPage(t, serveConsole(t, n)+"#/actors/counter")
+	b.resize(wideWindow)
+	hasRows := func(n int) {
+		t.Helper()
+		b.await(fmt.Sprint(`document.querySelectorAll("#keys tbody tr").length == `, n))
+	}
+	b.login("look")
+	b.shows("keys", "Key sum Owner visits 7")
+	b.choose(`nav [href="#/actors"]`)
+	b.shows("types", "customer 52 create")
+	b.choose(`#types [href="#/actors/customer"]`)
+	b.shows("keys", `Key Name email Usage Age Owner c00 "Ada Lovelace" "ada+0&co@example.com" 1 entry 36`)
+	b.readable("customers")
+
+	b.pick("[name=index]", "email")
+	b.click(`[placeholder="Exact value"]`)
+	b.write("ada+7&co@example.com")
+	b.press("Enter")
+	hasRows(1)
+	b.shows("keys", `c07 "Ada Lovelace" "ada+7&co@example.com" 1 entry 36`)
+	b.readable("found-customer")
+	b.pick("[name=index]", "age")
+	b.shows("keys", "is not a value of index age")
+
+	b.choose(`nav [href="#/actors"]`)
+	b.choose(`#indexes [href$="index=age"]`)
+	b.click(`[placeholder="Exact value"]`)
+	b.write("36")
+	b.press("Enter")
+	b.await(`location.hash.endsWith("search=36")`)
+	b.choose(`#keys [rel=next][href*="search=36"]`)
+	hasRows(2)
+	b.choose("#keys tbody a")
+	b.shows("title", "c50")
+}
+
+// A run that waits offers the signals that it waits for, and no Resume.
+func TestConsoleSendsSignals(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	approved := workflow.NewSignal[string]("approved")
+	rejected := workflow.NewSignal[actor.None]("rejected")
+	paid := workflow.NewSignal[actor.None]("paid")
+	w := workflow.New("refund", func(ctx workflow.Context, _ int) (by string, _ error) {
+		workflow.First(ctx, "decision", approved.Into(&by), rejected.Into(nil))
+		_, err := workflow.Await(ctx, "payment", paid, 0)
+		return by, err
+	}, workflow.Options{Signals: []workflow.AnySignal{approved, rejected, paid}})
+	n := startDev(t, w)
+	if err := w.Start(t.Context(), n, "order-17", 2500); err != nil {
+		t.Fatal(err)
+	}
+	b := openPage(t, serveConsole(t, n)+"#/workflows/refund/order-17")
+	offers := func(want string) {
+		t.Helper()
+		b.await(fmt.Sprintf(`[...document.querySelectorAll("main button")].map(x => x.innerText).join(", ") == %q`, want))
+	}
+	b.login("look")
+	b.shows("run", "waits for the signal approved or rejected")
+	b.awaitLoaded()
+	offers("")
+	b.login("call")
+	offers("Cancel the run, Send approved, Send rejected")
+	b.readable("waiting-run")
+	b.click("#signals textarea")
+	b.write(`"ada"`)
+	b.choose("#signals button")
+	offers("Cancel the run, Send paid")
+	b.choose("#signals button")
+	b.shows("run", `Output "ada"`)
+	offers("")
 }

@@ -61,7 +61,7 @@ func consoleFindsFailedRun(t *testing.T, program string) {
 	follow("freed-seat", "#steps a", "title", fmt.Sprint("gig/", latest))
 	b.shows("state", "has no state") // the compensation has freed the seat
 	b.shows("replicas", "dev (owner)")
-	follow("keys", `#title [href="#/actors/seat"]`, "keys", `"status":"sold"`)
+	follow("keys", `#title [href="#/actors/seat"]`, "keys", `"sold" "ada" 2500`)
 	follow("seat", "#keys tbody a", "state", `"order-1"`)
 	follow("types", `nav [href="#/actors"]`, "indexes", "ready")
 	follow("topics", `nav [href="#/topics"]`, "topics", "sales")

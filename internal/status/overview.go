@@ -65,8 +65,9 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 		return out, err
 	}
 	var wg sync.WaitGroup
-	// Both requests may wait for a silent member, so they run concurrently. So do the two below.
+	// These requests may wait for a silent member, so they run concurrently. So do the two below.
 	wg.Go(func() { out.Members = r.Members(ctx) })
+	wg.Go(func() { out.Totals = r.typeTotals(ctx, p) })
 	all := r.activities(ctx, p)
 	wg.Wait()
 	if p.Running != nil {
@@ -90,6 +91,18 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 	out.Events = append(out.Events, events[max(0, len(events)-maxOverviewEvents):]...)
 	slices.Reverse(out.Events)
 	return out, nil
+}
+
+// typeTotals estimates the keys and bytes of each type. It returns nil if no member answers.
+func (r *Reporter) typeTotals(ctx context.Context, p *membership.Placement) []admin.TypeTotal {
+	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
+	defer done()
+	counts, _ := r.countAll(ctx, p)
+	if len(counts) == 0 {
+		return nil
+	}
+	types, _ := totals(p, counts) // fails only for an invalid ring, which no placement has
+	return types
 }
 
 // activities fetches the recent load and the hot and slow keys of each member, in the order of

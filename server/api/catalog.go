@@ -87,6 +87,18 @@ func (c *catalog) typeNames() []string {
 	return slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(methods)), maps.Keys(c.custom))))
 }
 
+// fields returns the names and container kinds of the visible fields of each custom type.
+func (c *catalog) fields() map[string][]StateField {
+	out := map[string][]StateField{}
+	for name, t := range c.custom {
+		fields, _ := t.ShowFields(nil) // only a stored state can have a newer schema
+		out[name] = mapSlice(fields, func(f host.ShownField) StateField {
+			return StateField{Name: f.Name, Container: f.Container}
+		})
+	}
+	return out
+}
+
 // itemValue returns the state of a key as JSON.
 func (c *catalog) itemValue(typ string, pages map[string][]byte) (json.RawMessage, error) {
 	if t := c.custom[typ]; t != nil {

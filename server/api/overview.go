@@ -19,6 +19,9 @@ type Overview struct {
 	Types     []string `json:"types"`
 	Workflows []string `json:"workflows"`
 	Topics    []string `json:"topics"`
+	// Fields has the fields of each type's state in the order of their declaration, without values. It
+	// lacks kv and counter.
+	Fields map[string][]StateField `json:"fields"`
 	admin.Overview
 }
 
@@ -89,7 +92,7 @@ func (h *clusterHandlers) overview(_ context.Context, r *http.Request, _ NoBody)
 func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {
 	all, err := h.node.Admin().Overview(ctx)
 	out := Overview{Status: h.statusNow(ctx, all), Overview: all,
-		Types: h.types.typeNames(), Workflows: h.types.workflows(), Topics: h.types.topics()}
+		Types: h.types.typeNames(), Workflows: h.types.workflows(), Topics: h.types.topics(), Fields: h.types.fields()}
 	out.Health = out.Status.summary()
 	return out, err
 }

@@ -10,23 +10,32 @@ const pageSize = 50;
 
 export function TypesPage({ overview, query }) {
   const methods = useLoad(get, "types");
-  const indexes = useLoad(get, "indexes", () => 5000);
+  const indexes = useLoad(getIndexes, "indexes", () => 5000);
   const deadLetters = useLoad(getExact, "messages?" + new URLSearchParams({ dead: true, limit: 20, after: query.get("after") ?? "" }));
   const types = overview.types.filter(type => !overview.workflows.includes(type) && !overview.topics.includes(type));
+  const keyCount = type => overview.totals?.find(x => x.type === type)?.keys.toLocaleString("en") ?? "–";
+  const indexRow = x => {
+    const url = pageURL("actors", x.type) + "?" + new URLSearchParams({ index: x.index });
+    const name = types.includes(x.type) ? html`<a href=${url}>${x.index}</a>` : x.index;
+    return [x.type, html`${name}${x.unique && " (unique)"}`, indexState(x)];
+  };
   return html`
     <${Title} text="Actors" />
     <section id="types"><${Loaded} of=${methods}>${all => html`
-      <${Table} columns=${["Type", "Public methods"]} rows=${types.map(type => [
+      <${Table} columns=${["Type", "Keys (estimate)", "Public methods"]} rows=${types.map(type => [
         html`<a href=${pageURL("actors", type)}>${type}</a>`,
+        keyCount(type),
         all.filter(m => m.type === type).map(m => m.method).join(", ") || "–",
       ])} />`}
     <//></section>
     <${Section} id="indexes" title="Indexes"><${Loaded} of=${indexes}>${all => html`
-      <${Table} columns=${["Type", "Index", "State"]} empty="No type has an index."
-        rows=${all.map(x => [x.type, x.index + (x.unique ? " (unique)" : ""), indexState(x)])} />`}
+      <${Table} columns=${["Type", "Index", "State"]} empty="No type has an index." rows=${all.map(indexRow)} />`}
     <//><//>
     <${DeadLetters} overview=${overview} page=${deadLetters} query=${query} />`;
 }
+
+// The API answers null if no type has an index, which Loaded would take for a pending request.
+const getIndexes = async path => await get(path) ?? [];
 
 function indexState(x) {
   if (x.missing_on) return `waits for the upgrade of ${few(x.missing_on).join(", ")}`;
@@ -47,27 +56,58 @@ function DeadLetters({ overview, page, query }) {
   <//><//>`;
 }
 
-export function KeysPage({ type, query }) {
-  const prefix = query.get("prefix") ?? "";
-  const after = query.get("after") ?? ""; // a result of encodeKey
-  const page = useLoad(getExact, `actors?${new URLSearchParams({ type, prefix, limit: pageSize })}&after=${after}`);
-  const row = item => [
-    html`<a href=${pageURL("actors", type, item)}>${showKey(encodeKey(item))}</a>`,
-    item.member,
-    item.old || item.newer ? "has another schema version" : html`<${Value} value=${item.value} error=${item.error} />`,
-  ];
+// KeysPage lists the keys that begin with a text, or those that have it as their value in an index.
+export function KeysPage({ overview, type, query }) {
+  const index = query.get("index") ?? "";
+  const text = query.get("search") ?? "";
+  const after = query.get("after") ?? ""; // a result of encodeKey, or the cursor of an index
+  const indexQuery = new URLSearchParams({ ...text && { value: text }, after, limit: pageSize });
+  const page = useLoad(getKeys, index
+    ? `indexes/${keyPath(type, encodeURIComponent(index))}?${indexQuery}`
+    : `actors?${new URLSearchParams({ type, prefix: text, limit: pageSize })}&after=${after}`);
+  const indexes = useLoad(getIndexes, "indexes").data?.filter(x => x.type === type).map(x => x.index) ?? (index ? [index] : []);
   return html`
     <${Title} text=${type} parents=${[["Actors", "#/actors"]]} />
     <section id="keys">
-      <${Filters}><input key=${prefix} name="prefix" type="search" defaultValue=${prefix} placeholder="Key begins with" /><//>
-      <${Loaded} of=${page}>${({ items, more }) => html`
-        <${Table} columns=${["Key", "Owner", "State"]} rows=${items.map(row)} empty="No key was found." />
-        <${NextPage} query=${query} after=${more && encodeKey(items.at(-1))}>Next keys<//>
-        ${prefix && items[0]?.key !== prefix && html`<p class="actions">
-          <a href=${pageURL("actors", type, { key: prefix })}>Open the key ${prefix}</a>
+      <${Filters}>
+        ${indexes.length > 0 && html`<select name="index" aria-label="Search by" value=${index}>
+          <option value="">By key</option>
+          ${indexes.map(name => html`<option value=${name}>By ${name}</option>`)}
+        </select>`}
+        <input key=${text} name="search" type="search" defaultValue=${text} placeholder=${index ? "Exact value" : "Key begins with"} />
+      <//>
+      <${Loaded} of=${page}>${({ items, next }) => html`
+        <${KeyTable} type=${type} declared=${overview.fields[type]} items=${items} hasOwners=${!index} />
+        <${NextPage} query=${query} after=${next}>Next keys<//>
+        ${!index && text && items[0]?.key !== text && html`<p class="actions">
+          <a href=${pageURL("actors", type, { key: text })}>Open the key ${text}</a>
         </p>`}`}
       <//>
     </section>`;
+}
+
+// getKeys returns a page of a listing or of an index query, in the same form.
+async function getKeys(path) {
+  const { items, more, hits, next } = await getExact(path);
+  return hits ? { items: hits, next } : { items, next: more && encodeKey(items.at(-1)) };
+}
+
+// KeyTable has a column for each declared field. kv and counter declare none, so their values name the columns.
+function KeyTable({ type, declared, items, hasOwners }) {
+  const fields = declared ?? Array.from(new Set(items.flatMap(item => Object.keys(item.value ?? {}))), name => ({ name }));
+  const cell = ({ container }, value) => {
+    if (!container) return html`<${Value} value=${value} maxLength=${60} />`;
+    return container === "blob" ? count(value.pages, "block", "blocks") : count(value.pages, "entry", "entries");
+  };
+  const row = item => [
+    html`<a href=${pageURL("actors", type, item)}>${showKey(encodeKey(item))}</a>
+      ${(item.old || item.newer) && html`<small>has another schema version</small>`}
+      ${item.error && html`<small class="wrong">${item.error}</small>`}`,
+    ...fields.map(f => item.value?.[f.name] !== undefined && cell(f, item.value[f.name])),
+    ...hasOwners ? [item.member] : [],
+  ];
+  const columns = ["Key", ...fields.map(f => f.name), ...hasOwners ? ["Owner"] : []];
+  return html`<${Table} columns=${columns} rows=${items.map(row)} empty="No key was found." />`;
 }
 
 export function ActorPage({ overview, type, encodedKey, query }) {
@@ -153,7 +193,7 @@ function MethodChoice({ methods, ...rest }) {
 }
 
 // The message begins empty. A template with zero values could overwrite a state with one click.
-function CallForm({ method: m, encodedKey, onDone }) {
+export function CallForm({ method: m, encodedKey, onDone, action = "Call " + m.method, answerName = "Answer" }) {
   const { run, answer, error, isRunning } = useAction(onDone);
   const last = useRef({});
   const call = e => {
@@ -169,8 +209,8 @@ function CallForm({ method: m, encodedKey, onDone }) {
       <small>Message in JSON: <code>${m.takes}</code></small>
       <textarea name="message" rows="3" required spellcheck=${false}></textarea>
     </label>`}
-    <button disabled=${isRunning}>Call ${m.method}</button>
+    <button disabled=${isRunning}>${action}</button>
     <${Problem} error=${error} />
-    ${answer !== undefined && html`<div id="answer" role="status"><small>Answer</small><${Value} value=${answer} /></div>`}
+    ${answer !== undefined && html`<div id="answer" role="status"><small>${answerName}</small><${Value} value=${answer} /></div>`}
   </form>`;
 }

@@ -38,10 +38,12 @@ export function Health({ level, text, next }) {
 }
 
 // colorOf returns the attributes that give an element the color of a member. That depends only on its
-// ID. IDs with consecutive numbers are the golden angle apart, so they differ much.
+// ID. IDs with consecutive numbers are apart by the golden ratio of the range of hues, so they differ much.
+// The range leaves out red and orange, which mean trouble.
 function colorOf(id) {
   const hash = [...id].reduce((h, c) => (10 * h + c.codePointAt()) % 144, 0);
-  return { "data-hue": "", style: { "--hue": String(137.5 * hash % 360) } };
+  const firstHue = 100, hues = 210;
+  return { "data-hue": "", style: { "--hue": String(firstHue + hues * (55 * hash % 144) / 144) } };
 }
 
 const shareOf = ({ members, owners }, id) => owners.filter(i => members[i] === id).length / (owners.length || 1);

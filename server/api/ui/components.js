@@ -40,22 +40,24 @@ export const Loaded = ({ of: { data, error }, children }) => html`
   ${data ? children(data) : !error && html`<p class="none" aria-busy="true">Loading…</p>`}`;
 
 // Table has a row for each list of cells. A cell of the last column takes the remaining width.
+// In a narrow window, a row of more than two cells wraps, and each cell shows the name of its column.
 export function Table({ columns, rows, empty }) {
   if (!rows.length) return html`<p class="none">${empty}</p>`;
-  return html`<div class="table"><table>
+  const td = (cell, i) => html`<td data-column=${columns[i]}><div>${cell === "" ? null : cell}</div></td>`;
+  return html`<div class=${columns.length > 2 ? "table wraps" : "table"}><table>
     <thead><tr>${columns.map(name => html`<th scope="col">${name}</th>`)}</tr></thead>
-    <tbody>${rows.map(cells => html`<tr>${cells.map(cell => html`<td><div>${cell}</div></td>`)}</tr>`)}</tbody>
+    <tbody>${rows.map(cells => html`<tr>${cells.map(td)}</tr>`)}</tbody>
   </table></div>`;
 }
 
 // Value shows a value as JSON, or why it cannot be decoded. A long one opens on a click.
-export function Value({ value, error }) {
+export function Value({ value, error, maxLength }) {
   const [isOpen, setOpen] = useState(false);
   if (error) return html`<span class="wrong">${error}</span>`;
   const text = JSON.stringify(value) ?? "";
-  if (text === truncate(text)) return html`<code>${text}</code>`;
+  if (text === truncate(text, maxLength)) return html`<code>${text}</code>`;
   return html`<details onToggle=${e => setOpen(e.target.open)}>
-    <summary><code>${truncate(text)}</code></summary>
+    <summary><code>${truncate(text, maxLength)}</code></summary>
     ${isOpen && html`<pre>${JSON.stringify(value, null, 2)}</pre>`}
   </details>`;
 }

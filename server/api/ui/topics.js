@@ -38,7 +38,9 @@ export function TopicPage({ overview, type }) {
   const path = "topics/" + encodeURIComponent(type);
   const info = useLoad(get, path + "/describe", () => refreshMs);
   const events = useLoad(stream => getEvents(stream, shownEvents), path + "/read?backward=true");
-  const subscriberRow = s => [html`<${KeyLink} overview=${overview} of=${s} />`, s.lag, html`<span class="wrong">${s.error}</span>`];
+  const subscriberRow = s => [
+    html`<${KeyLink} overview=${overview} of=${s} />`, s.lag, s.error && html`<span class="wrong">${s.error}</span>`,
+  ];
   const eventRow = e => [
     html`<${Time} at=${e.time} />`, `${e.partition}:${e.offset}`, showKey(encodeKey(e)),
     html`<${Value} value=${e.value} error=${e.error} />`,

@@ -1,5 +1,6 @@
 // The pages about workflows: the list of runs, and one run.
 
+import { CallForm } from "./actors.js";
 import { encodeKey, get, getExact, keyPath, post, showKey, useLoad } from "./api.js";
 import {
   Dialog, Filters, html, KeyLink, Loaded, NextPage, Problem, Section, Table, Time, Title, useAction, useState, Value,
@@ -72,6 +73,7 @@ export function RunPage({ overview, type, encodedKey }) {
   const pathOf = method => "actors/" + keyPath(type, encodedKey, method);
   const history = useLoad(getExact, pathOf("describe"), run => run?.ended ? 0 : 2000);
   const action = useAction(history.reload);
+  const mayWrite = overview.right !== "read";
   const parents = [["Workflows", "#/workflows"], [type, "#/workflows?" + new URLSearchParams({ workflow: type })]];
   return html`
     <${Title} text=${showKey(encodedKey)} parents=${parents} />
@@ -79,9 +81,11 @@ export function RunPage({ overview, type, encodedKey }) {
     <${Loaded} of=${history}>${run => html`
       <section id="run">
         <${Summary} run=${run} />
-        ${overview.right !== "read" && !run.ended && run.status !== "compensating" && html`
+        ${mayWrite && !run.ended && run.status !== "compensating" && html`
           <${Controls} status=${run.status} send=${method => action.run(post(pathOf(method)))} />`}
       </section>
+      ${mayWrite && awaitedSignals(run).length > 0 && html`
+        <${Signals} type=${type} encodedKey=${encodedKey} awaited=${awaitedSignals(run)} onDone=${history.reload} />`}
       <${Section} id="steps" title="Steps and children">
         <ol class="timeline">${run.steps.map(step => html`<${Step} overview=${overview} run=${run} step=${step} />`)}</ol>
         ${!run.steps.length && html`<p class="none">The run has taken no step.</p>`}
@@ -109,7 +113,7 @@ function Controls({ status, send }) {
   const [isAsking, setAsking] = useState(false);
   return html`
     <p class="actions">
-      ${(status === "paused" || status === "waiting") && html`<button id="resume" onClick=${() => send("resume")}>Resume</button>`}
+      ${status === "paused" && html`<button id="resume" onClick=${() => send("resume")}>Resume</button>`}
       <button id="cancel" class="quiet" onClick=${() => setAsking(true)}>Cancel the run</button>
     </p>
     ${isAsking && html`<${Dialog} id="sure" title="Cancel the run?" action="Cancel the run" isDangerous
@@ -118,18 +122,41 @@ function Controls({ status, send }) {
     <//>`}`;
 }
 
+// awaitedSignals returns the name of each signal that a run waits for, and of the first step that does.
+function awaitedSignals(run) {
+  if (run.status !== "waiting" && run.status !== "running") return [];
+  const steps = run.steps.filter(step => ["await", "first"].includes(step.kind) && step.status === "waiting" && step.target);
+  const all = steps.flatMap(step => step.target.split(" ").map(name => ({ name, step: step.name })));
+  return all.filter((signal, i) => all.findIndex(other => other.name === signal.name) === i);
+}
+
+function Signals({ type, awaited, ...rest }) {
+  const methods = useLoad(get, "types");
+  const form = (all, name) => {
+    const method = all.find(m => m.type === type && m.method === "signal:" + name);
+    if (!method) return html`<p class="none">The signal ${name} is private, or this member's program lacks it.</p>`;
+    return html`<${CallForm} method=${method} action="Send ${name}" answerName="Receipt" ...${rest} />`;
+  };
+  // The key empties the form when the next step waits for the same signal.
+  const item = (all, { name, step }) => html`<li key=${name + " " + step}><h3>${name}</h3>${form(all, name)}</li>`;
+  return html`<${Section} id="signals" title="Send a signal">
+    <${Loaded} of=${methods}>${all => html`<ul>${awaited.map(signal => item(all, signal))}</ul>`}<//>
+  <//>`;
+}
+
 // Step draws a step as a bar, on a track that spans the run.
 function Step({ overview, run, step }) {
   const sinceStart = time => Date.parse(time ?? run.now) - Date.parse(run.started);
   const position = time => 100 * sinceStart(time) / Math.max(sinceStart(run.ended), 1);
   const bar = { "--start": position(step.started) + "%", "--length": position(step.ended) - position(step.started) + "%" };
   const [, type, key] = ["call", "child"].includes(step.kind) && step.target.match(/^(.*?)\/(.*)$/s) || [];
+  const target = step.kind === "first" ? step.target?.replaceAll(" ", " or ") : step.target;
   return html`<li data-level=${levels[step.status]}>
     <b>${step.name}</b>
     <span>${step.started ? `${step.status}, ${elapsed(step.started, step.ended ?? run.now)}` : "not run"}</span>
     <div class="track">${step.started && html`<span style=${bar}></span>`}</div>
     <small>
-      ${step.compensation ? "compensation" : step.kind} ${type ? html`<${KeyLink} overview=${overview} of=${{ type, key }} />` : step.target}
+      ${step.compensation ? "compensation" : step.kind} ${type ? html`<${KeyLink} overview=${overview} of=${{ type, key }} />` : target}
       ${step.attempts > 1 && ` (${step.attempts} attempts)`}
     </small>
     <small><${Value} value=${step.result} error=${step.error} /></small>
