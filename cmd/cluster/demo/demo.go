@@ -173,6 +173,7 @@ func (d *demo) run(ctx context.Context) error {
 		{phase{last + " leaves", 4}, func(ctx context.Context) error { return d.leave(ctx, last) }},
 		{phase{"keep the load running", 1}, d.keepLoad},
 		{phase{"read everything back", 8}, d.verify},
+		{phase{"check the cluster's health", 1}, d.awaitHealth},
 	}
 	d.plan = make([]phase, 0, len(steps))
 	for _, s := range steps {
@@ -541,12 +542,26 @@ func (d *demo) verify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, m := range d.live {
-		d.verdict.Members = append(d.verdict.Members, m.ID)
-	}
 	d.verdict.Report, d.verdict.Pause = r, load.PausesOf(d.planned...)
 	for i, w := range d.windows {
 		d.verdict.Events[i].Waited = load.PausesOf(w)
 	}
 	return nil
+}
+
+// awaitHealth waits until "cluster status" would report no problem, and notes the members of the ring.
+func (d *demo) awaitHealth(ctx context.Context) error {
+	isProblem := func(p api.StatusProblem) bool { return !p.IsNotice() }
+	return d.until(ctx, "the cluster is healthy", func() bool {
+		s, err := api.GetStatus.Call(ctx, d.client, nil)
+		if err != nil {
+			return false
+		}
+		if i := slices.IndexFunc(s.Problems, isProblem); i >= 0 {
+			d.phase.Load().note.Store(s.Problems[i].Text)
+			return false
+		}
+		d.verdict.Members = s.Ring
+		return s.Ready && s.Up == s.Members
+	})
 }

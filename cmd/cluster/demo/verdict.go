@@ -14,7 +14,7 @@ import (
 // Verdict is the result of the demo.
 type Verdict struct {
 	Verdict string   `json:"verdict"` // pass or fail
-	Members []string `json:"members"` // IDs of the members at the end of the demo
+	Members []string `json:"members"` // IDs of the members at the end of the demo, all healthy
 	load.Report
 	Transfers Transfers   `json:"transfers"`
 	Imported  int         `json:"imported_rows"`
@@ -88,7 +88,7 @@ func (v *Verdict) Table(w io.Writer) {
 	fmt.Fprintf(w, "imported rows\t%d, verified %d\n", v.Imported, v.Verified)
 	fmt.Fprintf(w, "longest wait for a key in a planned event\tp50 %.1f ms, p99 %.1f ms, max %.1f ms\n",
 		v.Pause.P50, v.Pause.P99, v.Pause.Max)
-	fmt.Fprintf(w, "members at the end\t%s\n", strings.Join(v.Members, " "))
+	fmt.Fprintf(w, "healthy members at the end\t%s\n", strings.Join(v.Members, " "))
 	fmt.Fprintf(w, "seconds\t%.1f\n\n", v.Seconds)
 	fmt.Fprintln(w, "EVENT\tSECONDS\tKEYS MOVED\tBYTES MOVED\tCALLERS WAITED\tAT MOST\tTHE MACHINE ITSELF")
 	for _, e := range v.Events {

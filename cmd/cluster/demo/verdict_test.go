@@ -1,6 +1,9 @@
 package demo
 
 import (
+	"os"
+	"regexp"
+	"strings"
 	"testing"
 
 	"chainmail/cmd/cluster/demo/load"
@@ -25,5 +28,23 @@ func TestVerdict(t *testing.T) {
 		if v.Why() != want || v.Verdict == "pass" != (want == "") {
 			t.Errorf("a run with %q is judged %s: %s", want, v.Verdict, v.Why())
 		}
+	}
+}
+
+func TestReadmeShowsTheLinesOfTheVerdict(t *testing.T) {
+	readme, err := os.ReadFile("../../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var table strings.Builder
+	new(Verdict).Table(&table)
+	summary, _, _ := strings.Cut(table.String(), "\n\n")
+	block := "```text\n"
+	for line := range strings.Lines(summary) {
+		label, _, _ := strings.Cut(line, "\t")
+		block += label + "  +.+\n"
+	}
+	if !regexp.MustCompile(block + "```").Match(readme) {
+		t.Errorf("README.md does not show the lines that make demo prints:\n%s", summary)
 	}
 }
