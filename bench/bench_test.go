@@ -105,31 +105,37 @@ func TestResult(t *testing.T) {
 	}
 }
 
-func TestTable(t *testing.T) {
-	text := "# Before\n\n" + tableHead + "| `gone` | x |\n| `write/256` | old |\n| `durable/256` | old |\n\nAfter | this.\n"
-	got, err := updateTable(text, []result{{Name: "write/256", Ours: 12345.6,
+func TestARunReplacesAllResults(t *testing.T) {
+	old := formatResults([]result{{Name: "write/256"}, {Name: "durable/256"}}, "yesterday")
+	new := formatResults([]result{{Name: "write/256", Ours: 12345.6,
 		Unit: "writes/s", Beside: "x", Theirs: 2, Ratio: 0.123, Target: 1, Rounds: 5}}, "today")
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := "# Before\n\n" + tableHead + "| `write/256` | replicated writes in memory, 256 in flight | " +
-		"12346 writes/s | x 2.00 | 0.12 | 1.00 | today, 5 rounds |\n| `durable/256` | old |\n\nAfter | this.\n"
+	got := results.ReplaceAllLiteralString("# Before\n\n"+old+"\nAfter | this.\n", new)
+	want := "# Before\n\nMeasured on today.\n\n| row | what | Chainmail | beside | ratio | rounds |\n|---|---|---|---|---|---|\n" +
+		"| `write/256` | replicated writes in memory, 256 in flight | 12346 writes/s | x 2.00 | 0.12 | 5 |\n\nAfter | this.\n"
 	if got != want {
-		t.Errorf("%s", got)
-	}
-	if _, err := updateTable("no table", nil, ""); err == nil {
-		t.Error("no error without a table")
+		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 
-// TestPage shows that the page has a table with the rows of this program.
-func TestPage(t *testing.T) {
+// No result is left out of the page, however bad it is.
+func TestPageHasThePublishedRows(t *testing.T) {
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := updateTable(string(text), nil, ""); err != nil || got != string(text) {
-		t.Errorf("%s has lines of rows that do not exist, or in another order: %v", page, err)
+	chosen, err := pageRows()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got, want []string
+	for _, line := range regexp.MustCompile("(?m)^\\| `(.+?)`").FindAllStringSubmatch(results.FindString(string(text)), -1) {
+		got = append(got, line[1])
+	}
+	for _, r := range chosen {
+		want = append(want, r.name)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("%s has the rows %v, want %v; run go run . --write", page, got, want)
 	}
 }
 
@@ -161,27 +167,28 @@ func TestChartShowsThePage(t *testing.T) {
 }
 
 func TestChartHasABarForEachOfItsRows(t *testing.T) {
-	var all []result
-	for _, r := range rows {
-		all = append(all, result{Name: r.name, Beside: r.beside, Ratio: 2})
-	}
-	text, err := updateTable(tableHead, all, "today")
+	chosen, err := pageRows()
 	if err != nil {
 		t.Fatal(err)
 	}
+	var all []result
+	for _, r := range chosen {
+		all = append(all, result{Name: r.name, Beside: r.beside, Ratio: 2})
+	}
+	text := formatResults(all, "today")
 	if bars := strings.Count(string(drawChart(text)), `<rect x=`); bars != len(chartRows) {
 		t.Errorf("got %d bars, want %d", bars, len(chartRows))
 	}
 }
 
-func TestCommandsOfThePageAreValid(t *testing.T) {
-	text, err := os.ReadFile(page)
+func TestCommandsOfTheReadmeAreValid(t *testing.T) {
+	text, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	commands := regexp.MustCompile("go run \\.([^`#\n]*)").FindAllStringSubmatch(string(text), -1)
 	if len(commands) == 0 {
-		t.Fatal("the page has no commands")
+		t.Fatal("README.md has no commands")
 	}
 	for _, c := range commands {
 		args := regexp.MustCompile(`'[^']*'|\S+`).FindAllString(c[1], -1)

@@ -14,7 +14,7 @@ func changeRows() []row {
 	return slices.Concat(
 		changeGroup("baseline", "12 minutes", 3, slices.Concat(
 			baselineRows(grow, "growing from 3 to 6 members with 100,000 keys, under 500 calls a second", 175),
-			baselineRows(shrink, "shrinking back", 640),
+			baselineRows(shrink, "shrinking from 6 to 3 members with 100,000 keys, under 500 calls a second", 640),
 			baselineRows(replace, "replacing a member", 260))),
 		changeGroup("large", "12 minutes", 3, []row{
 			timeRow("grow/time", "growing with 300,000 keys, under 500 calls a second", largeChangesPart, "grow/"),

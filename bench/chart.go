@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// chartFile is the chart that README.md and docs/comparison.md show.
-var chartFile = filepath.Join("..", "docs", "benchmarks.svg")
+// chartFile is the chart that README.md and docs/concepts/comparison.md show.
+var chartFile = filepath.Join("..", "docs", "internals", "benchmarks.svg")
 
 // chartRows are the rows that compare a rate with that of another program or of a floor, and their labels.
 var chartRows = [][2]string{

@@ -8,6 +8,7 @@
 //	go run . change             changes of members under calls, in about half an hour
 //	go run . --versus main move                  those rows beside the same ones of another commit
 //	go run . --versus main --workload durable    two clusters that take short turns, for small differences
+//	go run . --write            the rows of docs/internals/benchmarks.md, which it renews
 //	go run . --list             the names of the rows
 //
 // Everything is measured in separate processes, which end before the next measurement begins. In
@@ -75,12 +76,12 @@ func parseOptions(args []string) (o options, err error) {
 	full := flags.Bool("full", false, "measure all rows, not only the main ones")
 	flags.BoolVar(&o.busy, "busy", false,
 		"run even if other processes use the processors; the numbers are then wrong, and the ratios less so")
-	flags.BoolVar(&o.write, "write", false, "also write the rows to "+page+", and draw "+chartFile)
+	flags.BoolVar(&o.write, "write", false, "measure the rows of "+page+", replace its results, and draw "+chartFile)
 	flags.StringVar(&o.format, "format", "table", "table, or json for one object per line")
 	flags.StringVar(&o.dir, "dir", "/var/tmp", "directory on the disk that durable rows use")
 	flags.StringVar(&o.cache, "cache", "", "keep built programs and filled data directories in this directory for later runs; "+
 		"empty it when a format changes")
-	flags.StringVar(&o.part, "part", "", "run only this part, once, and print its values; see "+page)
+	flags.StringVar(&o.part, "part", "", "run only this part, once, and print its values; see README.md")
 	flags.StringVar(&o.profile, "profile", "", "write CPU and heap profiles of the members to this existing directory; "+
 		"a later round replaces those of the one before")
 	flags.StringVar(&o.versus, "versus", "", "compare with another build in place of the peers: a commit, or the root of a source tree")
@@ -102,8 +103,8 @@ func parseOptions(args []string) (o options, err error) {
 		return o, fmt.Errorf("unknown format %q; use table or json", o.format)
 	case o.write && o.busy:
 		return o, errors.New("--write needs a quiet machine, so it cannot be used with --busy")
-	case o.write && (o.keys != moveKeys || o.calls != moveCallsPerSecond):
-		return o, errors.New("the rows on the page name their size, so --write cannot be used with --keys or --calls")
+	case o.write && (len(names) > 0 || *full || o.keys != moveKeys || o.calls != moveCallsPerSecond):
+		return o, errors.New("--write measures the rows of the page, so it cannot be used with names of rows, --full, --keys or --calls")
 	case o.part != "" && (len(names) > 0 || *full || o.write):
 		return o, errors.New("--part measures no row, so it cannot be used with names of rows, --full or --write")
 	case o.versus != "" && (o.write || o.part != ""):
@@ -119,7 +120,11 @@ func parseOptions(args []string) (o options, err error) {
 	case o.rounds < 1:
 		return o, fmt.Errorf("%d rounds; at least 1 is needed", o.rounds)
 	}
-	o.rows, err = choose(rows, names, *full)
+	if o.write {
+		o.rows, err = pageRows()
+	} else {
+		o.rows, err = choose(rows, names, *full)
+	}
 	return o, err
 }
 
@@ -132,10 +137,8 @@ func run() error {
 	if o.list {
 		return printNames()
 	}
-	if o.write {
-		if err := writePage(nil); err != nil { // before the work of many minutes
-			return err
-		}
+	if _, err := os.Stat(page); o.write && err != nil { // before the work of many minutes
+		return fmt.Errorf("run --write in the directory bench: %w", err)
 	}
 	if !o.busy {
 		if err := refuseIfBusy(); err != nil {
@@ -186,11 +189,8 @@ func printPart(ctx context.Context, o options) error {
 
 // measureAll measures the rows and prints them. Rows that share a measurement of ours are measured
 // together.
-func measureAll(ctx context.Context, chosen []row, o options) (err error) {
+func measureAll(ctx context.Context, chosen []row, o options) error {
 	var all []result
-	if o.write { // also after a failure, because the earlier rows may have taken long
-		defer func() { err = errors.Join(err, writePage(all)) }()
-	}
 	out := printer(o.format)
 	for len(chosen) > 0 {
 		n := 1
@@ -206,6 +206,9 @@ func measureAll(ctx context.Context, chosen []row, o options) (err error) {
 		}
 		all = append(all, got...)
 		chosen = chosen[n:]
+	}
+	if o.write {
+		return writePage(all)
 	}
 	return nil
 }

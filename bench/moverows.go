@@ -25,7 +25,7 @@ func moveRows() []row {
 			"bytes", source{replacePart, "written"}, 1.5),
 		countRow("replace/wire", "bytes of transfers for each moved one", "bytes", source{replacePart, "wire"}, 1.3),
 		processorRow("replace", source{replacePart, "processor"}, moveFloor),
-		{name: "replace/rate", what: "keys moved, from the command until the old member has left", unit: "keys/s",
+		{name: "replace/rate", what: "keys moved while one of three members with 300,000 keys is replaced", unit: "keys/s",
 			ours: source{replacePart, "rate"}, beside: "floor: a plain copy", theirs: source{moveFloor, "rate"}},
 		timeRow("replace/time", "duration of the replacement", replacePart, ""),
 		countRow("restart/reads", "a member is killed and restarted: records read for each of its keys",
@@ -59,9 +59,10 @@ func processorRow(name string, ours source, floor string) row {
 		ours: ours, beside: floorName, theirs: source{floor, "processor"}, target: 1.0 / 8}
 }
 
-// timeRow compares a duration with that of the plan. prefix begins the names of the part's values.
+// timeRow compares a duration with that of the plan. A ratio above 2 is a miss too. prefix begins the
+// names of the part's values.
 func timeRow(name, what, part, prefix string) row {
-	return row{name: name, what: what + "; the ratio should also be at most 2", unit: "s", less: true,
+	return row{name: name, what: what, unit: "s", less: true,
 		ours: source{part, prefix + "took"}, beside: "plan", theirs: source{part, prefix + "planned"}, target: 0.5}
 }
 
