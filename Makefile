@@ -150,10 +150,10 @@ whole: wholetest ## whole members, work and faults drawn from seeds: make whole 
 mutants: ## forces each condition of the protocol, and runs seeds and tests against it: make mutants MUTANTS='-only admit'
 	$(GO) run ./integration/internal/mutants $(MUTANTS)
 
-planted: simtest ## the simulator against every planted bug, up to 2,000 seeds each; writes docs/planted.md
+planted: simtest ## the simulator against every planted bug, up to 2,000 seeds each; writes integration/planted.md
 	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -tabulate
 
-planted-known: simtest ## the same, with the seeds of docs/planted.md first
+planted-known: simtest ## the same, with the seeds of integration/planted.md first
 	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -known
 
 model: ## the rules for one key, searched by spin: what must hold, and the variants that must fail
@@ -191,6 +191,9 @@ bench: ## numbers, each beside something measured in the same run
 cover: ## statement coverage of the gate, including the processes that it starts
 	.ci/cover $(GOTEST)
 
+reference: ## writes the generated pages in docs/reference, and config.hcl.example
+	$(GOTEST) -run '^(TestReferenceOf.*|TestExampleIsComplete)$$' ./server ./server/api ./server/internal/config -update
+
 apidiff: BASE ?= main
 apidiff: ## how the Go API differs from that of a commit: make apidiff BASE=main
 	@old=$$(mktemp -d) && trap 'rm -rf "$$old"' EXIT && \
@@ -207,4 +210,4 @@ module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all 
 	gofmt -w . # the imports may have another order now
 
 .PHONY: apidiff help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration integration-all \
-	vet-macos hundred simtest sim wholetest whole mutants planted planted-known model fuzz soak bench cover module
+	vet-macos hundred simtest sim wholetest whole mutants planted planted-known model fuzz soak bench cover reference module

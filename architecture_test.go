@@ -143,7 +143,7 @@ func TestLineWidth(t *testing.T) {
 	}
 }
 
-// The picture at the top of docs/architecture.md shows exactly the top-level directories.
+// The picture at the top of docs/internals/architecture.md shows exactly the top-level directories.
 func TestPictureMatchesDirectories(t *testing.T) {
 	files, err := exec.Command("git", "ls-files").Output()
 	if err != nil {
@@ -154,7 +154,7 @@ func TestPictureMatchesDirectories(t *testing.T) {
 		slices.Sort(found)
 		return slices.Compact(found)
 	}
-	picture := strings.Split(readFile(t, "docs/architecture.md"), "```")[1]
+	picture := strings.Split(readFile(t, "docs/internals/architecture.md"), "```")[1]
 	got := find(`\w+/`, picture)
 	want := find(`(?m)^\w+/`, string(files))
 	if !slices.Equal(got, want) {
@@ -162,9 +162,9 @@ func TestPictureMatchesDirectories(t *testing.T) {
 	}
 }
 
-// Each name in docs/architecture.md occurs in one of the files that its line names.
+// Each name in docs/internals/code.md occurs in one of the files that its line names.
 func TestArchitecture(t *testing.T) {
-	text, err := os.ReadFile("docs/architecture.md")
+	text, err := os.ReadFile("docs/internals/code.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,21 +196,42 @@ func TestArchitecture(t *testing.T) {
 	}
 }
 
-// Each guarantee of docs/guarantees.md names a test. The gate runs these tests, and those of
-// docs/interactions.md.
-func TestGuaranteesAreTestedInTheGate(t *testing.T) {
-	text := readFile(t, "docs/guarantees.md")
-	promised, _, _ := strings.Cut(text, "\n## What is not promised")
-	guarantees := regexp.MustCompile(`(?m)^\d+\. \*\*`).Split(promised, -1)[1:]
-	if len(guarantees) == 0 {
-		t.Fatal("found no guarantees")
+// testTables is the page that names the tests of each promise.
+const testTables = "integration/guarantees.md"
+
+// testRows returns the rows of the table in one section of testTables. Each must name a test.
+func testRows(t *testing.T, section string) []string {
+	t.Helper()
+	_, text, _ := strings.Cut(readFile(t, testTables), "\n## "+section+"\n")
+	text, _, _ = strings.Cut(text, "\n## ")
+	rows := regexp.MustCompile(`(?m)^\|.*$`).FindAllString(text, -1)
+	if len(rows) <= 2 {
+		t.Fatalf("%s has no table in the section %q", testTables, section)
 	}
-	for i, guarantee := range guarantees {
-		if !testReference.MatchString(guarantee) {
-			t.Errorf("guarantee %d names no test", i+1)
+	rows = rows[2:] // without the header
+	for _, row := range rows {
+		if !testReference.MatchString(row) {
+			t.Errorf("%s: this row names no test: %s", testTables, row)
 		}
 	}
-	text += readFile(t, "docs/interactions.md")
+	return rows
+}
+
+// Each guarantee of docs/concepts/guarantees.md has a row in testTables, with the same number and
+// title. The gate runs the tests of these rows, and those of the pairs of features.
+func TestGuaranteesAreTestedInTheGate(t *testing.T) {
+	guarantee := regexp.MustCompile(`(?m)^(\d+)\. \*\*([^*]+?)\.?\*\*`)
+	guarantees := guarantee.FindAllStringSubmatch(readFile(t, "docs/concepts/guarantees.md"), -1)
+	rows := testRows(t, "Guarantees")
+	if len(rows) != len(guarantees) {
+		t.Fatalf("%s has %d guarantees, want %d", testTables, len(rows), len(guarantees))
+	}
+	for i, g := range guarantees {
+		if want := "| " + g[1] + " | " + g[2] + " |"; !strings.HasPrefix(rows[i], want) {
+			t.Errorf("%s has the row %q, want one that begins with %q", testTables, rows[i], want)
+		}
+	}
+	text := strings.Join(append(rows, testRows(t, "Pairs of features")...), "\n")
 	nightly := regexp.MustCompile(`testenv\.(SkipUnless|Program)|pgtest\.`)
 	for _, test := range testReference.FindAllStringSubmatch(text, -1) {
 		_, body, found := strings.Cut(testsIn(t, test[1]), "\nfunc "+test[2]+"(")
@@ -297,27 +318,49 @@ func checkCodeLinks(t *testing.T, file, text string) {
 // testReference matches the package and the name of a test in a document.
 var testReference = regexp.MustCompile("`([a-z/]+)\\.(Test\\w+)`")
 
-// TestRulesHaveTests checks that each rule in docs/security.md names tests, and that these tests
-// exist.
+// Each security rule and each part of the handoff names a test, and all tests in testTables exist.
 func TestRulesHaveTests(t *testing.T) {
 	const rules = 33
-	row := regexp.MustCompile(`(?m)^\| \d+ \|.*$`)
-	rows := row.FindAllString(readFile(t, "docs/security.md"), -1)
-	if len(rows) != rules {
+	if rows := testRows(t, "Security rules"); len(rows) != rules {
 		t.Errorf("%d rules, want %d", len(rows), rules)
 	}
+	testRows(t, "The handoff")
 	sources := map[string]string{} // of the tests, by package
-	for _, r := range rows {
-		tests := testReference.FindAllStringSubmatch(r, -1)
-		if len(tests) == 0 {
-			t.Errorf("no test: %s", r)
+	for _, x := range testReference.FindAllStringSubmatch(readFile(t, testTables), -1) {
+		if sources[x[1]] == "" {
+			sources[x[1]] = testsIn(t, x[1])
 		}
-		for _, x := range tests {
-			if sources[x[1]] == "" {
-				sources[x[1]] = testsIn(t, x[1])
+		if !strings.Contains(sources[x[1]], "\nfunc "+x[2]+"(t *testing.T)") {
+			t.Errorf("%s names %s, which does not exist", testTables, x[0])
+		}
+	}
+}
+
+// Only the pages in docs/internals and integration name a test or a commit.
+func TestPagesNameNoTestOrCommit(t *testing.T) {
+	files, err := exec.Command("git", "ls-files", "--cached", "--others", "--exclude-standard",
+		"*.md", ":!docs/internals", ":!integration").Output()
+	if err != nil {
+		t.Skipf("not a clone: %v", err)
+	}
+	testName := regexp.MustCompile(`\b(?:Test|Fuzz|Benchmark)[A-Z]\w+`)
+	hash := regexp.MustCompile(`\b[0-9a-f]{7,40}\b`)
+	block := regexp.MustCompile("(?s)```.*?```")
+	for _, file := range strings.Fields(string(files)) {
+		b, err := os.ReadFile(file)
+		if err != nil {
+			continue // deleted, and not committed yet
+		}
+		text := string(b)
+		for _, name := range testName.FindAllString(text, -1) {
+			if !strings.Contains(text, "func "+name+"(") { // a snippet may declare a test of its own
+				t.Errorf("%s names the test %s; name it in %s instead", file, name, testTables)
 			}
-			if !strings.Contains(sources[x[1]], "\nfunc "+x[2]+"(t *testing.T)") {
-				t.Errorf("there is no test %s.%s: %s", x[1], x[2], r)
+		}
+		// The output of commands has IDs that look like commits, so code blocks are left out.
+		for _, word := range hash.FindAllString(block.ReplaceAllString(text, ""), -1) {
+			if strings.ContainsAny(word, "0123456789") && strings.ContainsAny(word, "abcdef") {
+				t.Errorf("%s names the commit %s", file, word)
 			}
 		}
 	}

@@ -180,7 +180,7 @@ func (n *parts) checkStore(ctx context.Context, start store.Start) (store.Start,
 	}
 	if (answer.IsLost || start.IsLost) && start.Saved.HasCopies {
 		n.log.Warn("this store was declared lost: its copies are set aside, and stay until you delete them; "+
-			"see docs/reference.md#giving-up-lost-copies", "member", n.id, "archive", store.LostName(start.Incarnation))
+			"see docs/reference/recovery.md#giving-up-lost-copies", "member", n.id, "archive", store.LostName(start.Incarnation))
 	}
 	switch verdict := answer.Verdict; {
 	case verdict == membership.Replaced || start.Retired == store.Replaced:

@@ -198,7 +198,7 @@ func (c *divergenceCheck) countDigests(revision uint64) error {
 	return fmt.Errorf("%s: %w; this member stops. Keep its data directory: "+
 		"if the directory of another member was rolled back, "+
 		"this one may have the only copy of the newest writes. Restart it once. "+
-		"If it stops again, see \"When members disagree\" in docs/reference.md", text, ErrDiverged)
+		"If it stops again, see docs/reference/recovery.md#when-members-disagree", text, ErrDiverged)
 }
 
 // digestVote is the result of comparing the members' placement digests: whether this member has

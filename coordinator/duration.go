@@ -11,7 +11,7 @@ import (
 	"chainmail/internal/view"
 )
 
-// The costs of a transfer on 2 cores with a local SSD. The named rows of docs/benchmarks.md show
+// The costs of a transfer on 2 cores with a local SSD. The named rows of docs/internals/benchmarks.md show
 // how well each fits.
 const (
 	// A member that joins needs receiveTimePerKey for each copy, plus the time to store its bytes

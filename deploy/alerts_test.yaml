@@ -38,7 +38,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail, instance: m1}
             exp_annotations:
               summary: "m1 does not answer Prometheus"
-              runbook: docs/alerts.md#chainmailnometrics
+              runbook: docs/operate/alerts.md#chainmailnometrics
   - interval: 1m
     input_series:
       - {series: 'chainmail_raft_leader{job="chainmail", instance="m1"}', values: "1x9 0x60"}
@@ -51,7 +51,7 @@ tests:
           - exp_labels: {severity: critical, job: chainmail}
             exp_annotations:
               summary: "The log of chainmail has no leader"
-              runbook: docs/alerts.md#chainmailnoleader
+              runbook: docs/operate/alerts.md#chainmailnoleader
   - interval: 1m
     input_series:
       - {series: 'chainmail_members_down{job="chainmail", instance="m1"}', values: "0x9 1x60"}
@@ -64,7 +64,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail}
             exp_annotations:
               summary: "Members of chainmail are down: 1"
-              runbook: docs/alerts.md#chainmailmemberdown
+              runbook: docs/operate/alerts.md#chainmailmemberdown
   - interval: 1m
     input_series:
       - {series: 'chainmail_members_lost_total{job="chainmail", instance="m1"}', values: "0x60 0+1x60"}
@@ -76,7 +76,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail}
             exp_annotations:
               summary: "Members of chainmail were lost 59 times in an hour"
-              runbook: docs/alerts.md#chainmailmemberslost
+              runbook: docs/operate/alerts.md#chainmailmemberslost
   - interval: 1m
     input_series:
       - {series: 'chainmail_ring_missing_members{job="chainmail", instance="m1"}', values: "0x9 1x60"}
@@ -88,7 +88,7 @@ tests:
           - exp_labels: {severity: critical, job: chainmail}
             exp_annotations:
               summary: "The ring of chainmail has too few members for all replicas; missing: 1"
-              runbook: docs/alerts.md#chainmailtoofewmembers
+              runbook: docs/operate/alerts.md#chainmailtoofewmembers
   - interval: 1m
     input_series:
       - {series: 'chainmail_members_refilling{job="chainmail", instance="m1"}', values: "0x9 1x60"}
@@ -100,7 +100,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail}
             exp_annotations:
               summary: "Members of chainmail still fetch the copies that they lost: 1"
-              runbook: docs/alerts.md#chainmailrefilling
+              runbook: docs/operate/alerts.md#chainmailrefilling
   - interval: 1m
     input_series:
       - {series: 'chainmail_change_stage{job="chainmail", instance="m1"}', values: "0x9 1x90"}
@@ -113,7 +113,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail}
             exp_annotations:
               summary: "The change of members of chainmail has not come further for 30 minutes"
-              runbook: docs/alerts.md#chainmailchangestuck
+              runbook: docs/operate/alerts.md#chainmailchangestuck
   - interval: 1m
     input_series:
       - {series: 'chainmail_requests_total{job="chainmail", instance="m1", outcome="ok"}', values: "0+95x60"}
@@ -126,7 +126,7 @@ tests:
           - exp_labels: {severity: critical, job: chainmail}
             exp_annotations:
               summary: "5% of the calls of chainmail fail"
-              runbook: docs/alerts.md#chainmailcallsfail
+              runbook: docs/operate/alerts.md#chainmailcallsfail
   - interval: 1m
     input_series:
       - {series: 'chainmail_handler_panics_total{job="chainmail", instance="m1"}', values: "0x9 1x60"}
@@ -138,7 +138,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail, instance: m1}
             exp_annotations:
               summary: "Handlers of actors panic on m1"
-              runbook: docs/alerts.md#chainmailhandlerpanics
+              runbook: docs/operate/alerts.md#chainmailhandlerpanics
   - interval: 1m
     input_series:
       - {series: 'chainmail_refused_messages_total{job="chainmail", instance="m1", limit="queue"}', values: "0x9 0+1x60"}
@@ -150,7 +150,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail, instance: m1, limit: queue}
             exp_annotations:
               summary: "m1 refuses messages: queue"
-              runbook: docs/alerts.md#chainmaillimitreached
+              runbook: docs/operate/alerts.md#chainmaillimitreached
   - interval: 1m
     input_series:
       - {series: 'chainmail_memory_saving{job="chainmail", instance="m1"}', values: "0x9 1x60"}
@@ -162,7 +162,7 @@ tests:
           - exp_labels: {severity: critical, job: chainmail, instance: m1}
             exp_annotations:
               summary: "m1 refuses new calls, because its memory is nearly full"
-              runbook: docs/alerts.md#chainmailmemoryshort
+              runbook: docs/operate/alerts.md#chainmailmemoryshort
   - interval: 1m
     input_series: # m1 fills up after 20 minutes; m2 has no disk
       - {series: 'chainmail_disk_free_bytes{job="chainmail", instance="m1"}', values: "500x20 500-10x45"}
@@ -179,7 +179,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail, instance: m1}
             exp_annotations:
               summary: "The disk of m1 will soon be full"
-              runbook: docs/alerts.md#chainmaildiskfillsup
+              runbook: docs/operate/alerts.md#chainmaildiskfillsup
       - {alertname: ChainmailDiskFull, eval_time: 60m}
       - alertname: ChainmailDiskFull
         eval_time: 65m
@@ -187,7 +187,7 @@ tests:
           - exp_labels: {severity: critical, job: chainmail, instance: m1}
             exp_annotations:
               summary: "m1 stores no new data, because its disk is full"
-              runbook: docs/alerts.md#chainmaildiskfull
+              runbook: docs/operate/alerts.md#chainmaildiskfull
   - interval: 1m
     input_series:
       - {series: 'chainmail_store_write_seconds_total{job="chainmail", instance="m1"}', values: "0+30x60"}
@@ -200,7 +200,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail, instance: m1}
             exp_annotations:
               summary: "A write to the store of m1 takes 500ms"
-              runbook: docs/alerts.md#chainmailstoreslow
+              runbook: docs/operate/alerts.md#chainmailstoreslow
   - interval: 1m
     input_series:
       - {series: 'chainmail_clock_seconds{job="chainmail", instance="m1"}', values: "3+60x20"}
@@ -213,7 +213,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail, instance: m2}
             exp_annotations:
               summary: "The clock of m2 differs from that of Prometheus by 30s"
-              runbook: docs/alerts.md#chainmailclockdrifts
+              runbook: docs/operate/alerts.md#chainmailclockdrifts
   - interval: 1m
     input_series:
       - {series: 'chainmail_removals_suspended{job="chainmail", instance="m1"}', values: "1x1500"}
@@ -225,7 +225,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail}
             exp_annotations:
               summary: "Automatic removals in chainmail have been suspended for a day"
-              runbook: docs/alerts.md#chainmailremovalssuspended
+              runbook: docs/operate/alerts.md#chainmailremovalssuspended
   - interval: 1m
     input_series:
       - {series: 'chainmail_certificate_expires_seconds{job="chainmail", instance="m1"}', values: "605400-60x60"}
@@ -237,7 +237,7 @@ tests:
           - exp_labels: {severity: critical, job: chainmail, instance: m1}
             exp_annotations:
               summary: "The certificate of m1 expires in 6d 23h 58m 0s"
-              runbook: docs/alerts.md#chainmailcertificateexpires
+              runbook: docs/operate/alerts.md#chainmailcertificateexpires
   - interval: 1m
     input_series:
       - {series: 'chainmail_dead_letters{job="chainmail", instance="m1"}', values: "1x60"}
@@ -249,7 +249,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail}
             exp_annotations:
               summary: "Durable messages or reminders have failed permanently"
-              runbook: docs/alerts.md#chainmaildeadletters
+              runbook: docs/operate/alerts.md#chainmaildeadletters
   - interval: 1m
     input_series:
       - {series: 'chainmail_message_wait_seconds{job="chainmail", instance="m1"}', values: "400x60"}
@@ -261,7 +261,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail, instance: m1}
             exp_annotations:
               summary: "A durable message on m1 has waited for more than 5 minutes"
-              runbook: docs/alerts.md#chainmailmessageswait
+              runbook: docs/operate/alerts.md#chainmailmessageswait
   - interval: 1m
     input_series:
       - {series: 'chainmail_message_delivery_paused{job="chainmail", instance="m1"}', values: "1x60"}
@@ -273,7 +273,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail}
             exp_annotations:
               summary: "Durable messages and calls with an idempotency key are paused"
-              runbook: docs/alerts.md#chainmaildeliverypaused
+              runbook: docs/operate/alerts.md#chainmaildeliverypaused
   - interval: 1m
     input_series:
       - {series: 'chainmail_workflow_events_total{job="chainmail", instance="m1", type="checkout", event="paused"}', values: "0x5 1x55"}
@@ -285,7 +285,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail, type: checkout}
             exp_annotations:
               summary: "Runs of the workflow checkout are paused"
-              runbook: docs/alerts.md#chainmailworkflowspaused
+              runbook: docs/operate/alerts.md#chainmailworkflowspaused
   - interval: 1m
     input_series:
       - {series: 'chainmail_workflow_events_total{job="chainmail", instance="m1", type="checkout", event="step_retried"}', values: "0+5x60"}
@@ -298,7 +298,7 @@ tests:
           - exp_labels: {severity: warning, job: chainmail, type: checkout}
             exp_annotations:
               summary: "Most attempts of the steps of checkout fail"
-              runbook: docs/alerts.md#chainmailworkflowstepsfail
+              runbook: docs/operate/alerts.md#chainmailworkflowstepsfail
   - interval: 1m
     input_series:
       - {series: 'chainmail_change_held_back{job="chainmail", instance="m1"}', values: "0x9"}
@@ -312,7 +312,7 @@ tests:
           - exp_labels: {severity: critical, job: chainmail, check: disk m2}
             exp_annotations:
               summary: "An automatic removal or return of members of chainmail is held back by the check: disk m2"
-              runbook: docs/alerts.md#chainmailchangeheldback
+              runbook: docs/operate/alerts.md#chainmailchangeheldback
       - {alertname: ChainmailStoreMissing, eval_time: 10m}
       - alertname: ChainmailStoreMissing
         eval_time: 12m
@@ -320,4 +320,4 @@ tests:
           - exp_labels: {severity: critical, job: chainmail}
             exp_annotations:
               summary: "Members of chainmail have started without their stores: 2"
-              runbook: docs/alerts.md#chainmailstoremissing
+              runbook: docs/operate/alerts.md#chainmailstoremissing

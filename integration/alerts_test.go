@@ -34,19 +34,19 @@ func submatches(pattern, text string) []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// Each alert has a test that makes it fire, and a section in docs/alerts.md.
+// Each alert has a test that makes it fire, and a section in docs/operate/alerts.md.
 func TestAlerts(t *testing.T) {
 	rules, tests := readFile(t, "../deploy/alerts.yaml"), readFile(t, "../deploy/alerts_test.yaml")
 	alerts := submatches(`alert: (\w+)`, rules)
 	if fired := submatches(`alertname: (\w+)\n`, tests); !slices.Equal(fired, alerts) {
 		t.Errorf("the alerts are %v, and deploy/alerts_test.yaml lets these fire: %v", alerts, fired)
 	}
-	if pages := submatches(`(?m)^## (\w+)$`, readFile(t, "../docs/alerts.md")); !slices.Equal(pages, alerts) {
-		t.Errorf("the alerts are %v, and docs/alerts.md has sections for %v", alerts, pages)
+	if pages := submatches(`(?m)^## (\w+)$`, readFile(t, "../docs/operate/alerts.md")); !slices.Equal(pages, alerts) {
+		t.Errorf("the alerts are %v, and docs/operate/alerts.md has sections for %v", alerts, pages)
 	}
 	for _, a := range alerts {
-		if !strings.Contains(rules, "runbook: docs/alerts.md#"+strings.ToLower(a)+"\n") {
-			t.Errorf("the runbook of %s is not its section in docs/alerts.md", a)
+		if !strings.Contains(rules, "runbook: docs/operate/alerts.md#"+strings.ToLower(a)+"\n") {
+			t.Errorf("the runbook of %s is not its section in docs/operate/alerts.md", a)
 		}
 	}
 }
@@ -77,9 +77,10 @@ func TestMetricsExist(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const name = `\b(chainmail_[a-z0-9_]*[a-z0-9])\b`
 	named := map[string][]string{}
-	docs, err := filepath.Glob("../docs/*.md")
-	if err != nil {
-		t.Fatal(err)
+	var docs []string
+	for _, pattern := range []string{"../docs/*.md", "../docs/*/*.md", "../docs/*/*/*.md"} {
+		files, _ := filepath.Glob(pattern)
+		docs = append(docs, files...)
 	}
 	for _, file := range append(docs, "../README.md", "../deploy/README.md", "../deploy/alerts.yaml", "../deploy/grafana.json") {
 		named[file] = submatches(name, readFile(t, file))

@@ -3,12 +3,14 @@ package integration
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -18,7 +20,7 @@ import (
 	"chainmail/internal/test/testenv"
 )
 
-// stubs has a shell function for each command in docs/operations.md that a test machine cannot run.
+// stubs has a shell function for each command in docs/operate that a test machine cannot run.
 // All other commands run as written. In the test, a host is a directory below $hosts and an address
 // of this machine.
 var stubs = []struct{ command, does string }{
@@ -48,12 +50,12 @@ func hostReplacer(network string) *strings.Replacer {
 }
 
 // setups has, by section title, the commands that create the situation which a section of
-// docs/operations.md assumes.
+// a runbook assumes.
 var setups = map[string]string{
 	"Alerts": `cluster kv put greeting hello
 `,
-	"Upgrade": `cp $(command -v cluster) .
-`,
+	"Upgrade one member at a time": newBinary,
+	"Upgrade one zone at a time":   newBinary,
 	"Back up": `cluster kv put greeting hello
 `,
 	"Abort a change": stuckChange,
@@ -85,11 +87,14 @@ ssh host3 'fallocate -l $(( ($(df --output=avail data | tail -1) - 2000) * 1024 
 until cluster members | grep -q full; do sleep 0.1; done
 `,
 	"A change is stuck": stuckChange,
-	"Most voters are lost": `
+	"Recover from the loss of most members": `
 kill -9 $(<$hosts/host1/pid) $(<$hosts/host2/pid)
 until cluster operator recover --plan >plan 2>&1; do sleep 0.1; done
 `,
 }
+
+// newBinary puts the binary of an upgrade into the current directory.
+const newBinary = "cp $(command -v cluster) .\n"
 
 // stuckChange begins a change that would take hours.
 const stuckChange = newMember + manyKeys + `
@@ -114,31 +119,114 @@ ssh host4 systemctl enable --now cluster-agent
 // atOnce is how many tasks are tested at the same time. Most of the time is waiting.
 const atOnce = 4
 
-// The commands of each task in docs/operations.md print what the text below them shows. Each task
-// begins with the cluster that the first one has formed. The commands of docs/alerts.md are one task.
+const (
+	formPage   = "../docs/operate/form.md"
+	alertsPage = "../docs/operate/alerts.md"
+
+	// threeHosts is the section of formPage that forms the cluster with which each task begins.
+	threeHosts = "On three hosts"
+)
+
+// runbooks returns the pages whose commands TestBook runs.
+func runbooks(t *testing.T) []string {
+	t.Helper()
+	pages := slices.DeleteFunc(documents(t), func(page string) bool {
+		return !strings.HasPrefix(page, "../docs/operate/") || filepath.Base(page) == "console.md"
+	})
+	if !slices.Contains(pages, formPage) {
+		t.Fatalf("got the runbooks %q, want %s among them", pages, formPage)
+	}
+	return pages
+}
+
+// documents returns all pages below docs.
+func documents(t *testing.T) (pages []string) {
+	t.Helper()
+	err := filepath.WalkDir("../docs", func(path string, _ fs.DirEntry, err error) error {
+		if filepath.Ext(path) == ".md" {
+			pages = append(pages, path)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pages
+}
+
+// bookTasks returns the tasks of all runbooks, and among them the one that forms the cluster. Each
+// section is a task, and so is the introduction of a page if it has commands or no section follows.
+// The commands of all alerts are one task.
+func bookTasks(t *testing.T) (tasks []section, form section) {
+	t.Helper()
+	alerts := section{title: "Alerts"}
+	for _, page := range runbooks(t) {
+		all := sections(t, page)
+		for i, s := range all {
+			s.title = strings.TrimPrefix(s.title, "# ")
+			switch {
+			case page == alertsPage:
+				alerts.blocks = append(alerts.blocks, s.blocks...)
+			case s.title == oneMachine: // it needs no hosts; see TestClusterOnOneMachine
+			case i == 0 && len(all) > 1 && !slices.ContainsFunc(s.blocks, block.isShell):
+			default:
+				tasks = append(tasks, s)
+			}
+			if s.title == threeHosts {
+				form = s
+			}
+		}
+	}
+	if len(form.blocks) == 0 {
+		t.Fatalf("%s has no commands below %q", formPage, threeHosts)
+	}
+	return append(tasks, alerts), form
+}
+
+// Each task has commands and its own title, each setup has a task, and the index lists each runbook.
+func TestBookIsWellFormed(t *testing.T) {
+	tasks, _ := bookTasks(t)
+	titles := map[string]bool{}
+	for _, task := range tasks {
+		if titles[task.title] {
+			t.Errorf("two tasks have the title %q", task.title)
+		}
+		titles[task.title] = true
+		if len(task.blocks) == 0 {
+			t.Errorf("the task %q has no commands", task.title)
+		}
+		for i, b := range task.blocks {
+			isOutput := b.language == "" && i > 0 && task.blocks[i-1].isShell()
+			if !b.isShell() && !isOutput {
+				t.Errorf("%s: this block has neither commands (sh) nor what they print:\n%s", task.title, b.text)
+			}
+		}
+	}
+	for title := range setups {
+		if !titles[title] {
+			t.Errorf("the setup %q has no task", title)
+		}
+	}
+	index := readFile(t, "../docs/README.md")
+	for _, page := range runbooks(t) {
+		if !strings.Contains(index, "]("+strings.TrimPrefix(page, "../docs/")+")") {
+			t.Errorf("docs/README.md does not list %s", page)
+		}
+	}
+}
+
+// The commands of each task in docs/operate print what the text below them shows. Each task begins
+// with a newly formed cluster.
 func TestBook(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	tasks := sections(t, "../docs/operations.md")[1:]
-	list := readFile(t, "../docs/operations.md")
-	for _, task := range tasks {
-		if !strings.Contains(list, "["+task.title+"](#") {
-			t.Errorf("the list at the top of docs/operations.md does not have %q", task.title)
-		}
-	}
-	alerts := section{title: "Alerts"}
-	for _, alert := range sections(t, "../docs/alerts.md") {
-		alerts.blocks = append(alerts.blocks, alert.blocks...)
-	}
+	tasks, form := bookTasks(t)
 	var all sync.WaitGroup
 	free := make(chan struct{}, atOnce)
-	for _, task := range append(tasks, alerts) {
-		if task.title == oneMachine {
-			continue // it needs no hosts; see TestClusterOnOneMachine
-		}
+	for _, task := range tasks {
 		all.Go(func() {
 			free <- struct{}{}
 			defer func() { <-free }()
-			t.Run(task.title, func(t *testing.T) { task.test(t, tasks[0]) })
+			t.Run(task.title, func(t *testing.T) { task.test(t, form) })
 		})
 	}
 	all.Wait()
@@ -146,9 +234,6 @@ func TestBook(t *testing.T) {
 
 // test runs the commands of a task, after those of the first one.
 func (task section) test(t *testing.T, first section) {
-	if len(task.blocks) == 0 {
-		t.Fatal("this task has no commands")
-	}
 	script := "hosts=$PWD/hosts\n"
 	for _, s := range stubs {
 		script += s.command + "() {\n" + s.does + "\n}\n"
@@ -157,11 +242,8 @@ func (task section) test(t *testing.T, first section) {
 		script += first.blocks[0].text + setups[task.title]
 	}
 	for i, b := range task.blocks {
-		switch {
-		case b.language == "sh":
+		if b.isShell() {
 			script += fmt.Sprintf("echo; echo %s%d\n%s", mark, i, b.text)
-		case b.language != "" || i == 0 || task.blocks[i-1].language != "sh":
-			t.Errorf("this block has neither commands (sh) nor what they print:\n%s", b.text)
 		}
 	}
 	network, dir := loopback(t), t.TempDir()
@@ -203,6 +285,8 @@ type section struct {
 }
 
 type block struct{ language, text string }
+
+func (b block) isShell() bool { return b.language == "sh" }
 
 var fenced = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
 

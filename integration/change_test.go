@@ -352,7 +352,7 @@ func (c *cluster) awaitRingSize(n int) {
 }
 
 const (
-	// maxRestartPause is the longest pause that docs/guarantees.md promises for a planned restart, in
+	// maxRestartPause is the longest pause that docs/concepts/guarantees.md promises for a planned restart, in
 	// milliseconds.
 	maxRestartPause = 200
 	// stallsPerRequest is how many stalls of this machine can delay one request. A request needs

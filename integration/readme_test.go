@@ -1,10 +1,12 @@
 package integration
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,8 +14,8 @@ import (
 	"chainmail/internal/test/testenv"
 )
 
-// oneMachine is the section of docs/operations.md that forms a cluster without other hosts.
-const oneMachine = "Form a cluster on one machine"
+// oneMachine is the section of formPage that forms a cluster without other hosts.
+const oneMachine = "On one machine"
 
 // maxCommands is how many commands a cluster with mutual TLS may need.
 const maxCommands = 14
@@ -23,17 +25,18 @@ const maxCommands = 14
 func TestClusterOnOneMachine(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
-	commands := code(t, "../docs/operations.md", oneMachine, "sh")
+	commands := code(t, formPage, oneMachine, "sh")
 	if n := strings.Count(commands, "\n"); n > maxCommands {
 		t.Fatalf("the section has %d commands, want at most %d", n, maxCommands)
 	}
 	network, dir := loopback(t), t.TempDir()
 	script := strings.ReplaceAll(commands, "127.0.0.", network) +
 		"for i in 1 2 3; do cluster --http-addr " + network + "$i:8620 status --wait-ready; done\n" +
-		"cluster kv put greeting hello\ncluster kv get greeting\n"
-	out, err := shell(t, dir, script, "CLUSTER_HTTP_ADDR="+network+"1:8620")
+		"cluster kv put greeting hello\ncluster may-stop m3\nstop m3; start m3\n" +
+		"cluster --http-addr " + network + "3:8620 status --wait-ready\ncluster kv get greeting\n"
+	out, err := shell(t, dir, script)
 	if err != nil || !strings.Contains(out, " 3, up 3") || !strings.Contains(out, "hello") {
-		logs, _ := exec.Command("tail", "-n", "20", dir+"/a.log", dir+"/b.log", dir+"/c.log").CombinedOutput()
+		logs, _ := exec.Command("tail", "-n", "20", dir+"/m1.log", dir+"/m2.log", dir+"/m3.log").CombinedOutput()
 		t.Fatalf("%v\n%s\n%s", err, out, logs)
 	}
 }
@@ -41,8 +44,14 @@ func TestClusterOnOneMachine(t *testing.T) {
 // maxLines is how many lines of Go a cluster with an actor type of its own may need.
 const maxLines = 80
 
-// firstCluster is the tutorial at the beginning of docs/actors.md.
-const firstCluster = "Run a first cluster"
+// tutorial is the first page for developers.
+const tutorial = "../docs/develop/first-cluster.md"
+
+// tutorialCode returns the tutorial's program (go) or its commands (sh).
+func tutorialCode(t *testing.T, language string) string {
+	t.Helper()
+	return code(t, tutorial, map[string]string{"go": "Write the program", "sh": "Form a cluster"}[language], language)
+}
 
 // The tutorial leads from an empty directory to an actor type on three members, a client, and a
 // replaced member. It runs as written, except that it uses other ports.
@@ -55,7 +64,7 @@ func TestFirstCluster(t *testing.T) {
 	}
 	http, cluster := tenPorts(t), tenPorts(t)
 	block := func(language string) string {
-		text := code(t, "../docs/actors.md", firstCluster, language)
+		text := tutorialCode(t, language)
 		return strings.NewReplacer("862", http, "863", cluster, "=../chainmail", "="+root).Replace(text)
 	}
 	program := block("go")
@@ -125,27 +134,52 @@ func TestReadmeActor(t *testing.T) {
 	}
 }
 
-// The Go snippets of docs/actors.md and docs/workflows.md compile as one program, together with the
-// README's change of members, and the tests among them pass.
+// The Go snippets of all pages compile as one program, and the tests among them pass. The only
+// exception is the README's program, which TestReadmeActor runs.
 func TestSnippets(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
+	change := code(t, "../README.md", "Change the members", "go") // statements, not declarations
 	snippets := snippetImports + "func _(ctx context.Context, node *chainmail.Node) (admin.Change, error) {\n" +
-		code(t, "../README.md", "Change the members", "go") + "return change, err\n}\n"
-	for _, s := range append(sections(t, "../docs/actors.md"), sections(t, "../docs/workflows.md")...) {
-		for _, b := range s.blocks {
-			if b.language == "go" && s.title != firstCluster {
-				snippets += "//line " + s.title + ":1\n" + b.text // errors name the section
+		change + "return change, err\n}\n"
+	separate := []string{change, code(t, "../README.md", "An actor", "go"), tutorialCode(t, "go")}
+	for _, page := range markdownFiles(t) {
+		text := readFile(t, page)
+		for _, m := range fenced.FindAllStringSubmatchIndex(text, -1) {
+			language, snippet := text[m[2]:m[3]], text[m[4]:m[5]]
+			if language == "go" && !slices.Contains(separate, snippet) {
+				line := 1 + strings.Count(text[:m[4]], "\n")
+				snippets += fmt.Sprintf("//line %s:%d\n%s", page, line, snippet) // errors name the page
 			}
 		}
 	}
 	dir := t.TempDir()
-	program := goFile(t, dir, "main.go", code(t, "../docs/actors.md", firstCluster, "go"))
+	program := goFile(t, dir, "main.go", tutorialCode(t, "go"))
 	tests := goFile(t, dir, "main_test.go", snippets)
 	out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-v", program, tests).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "--- PASS") {
 		t.Fatalf("%v\n%s", err, out)
 	}
+}
+
+// markdownFiles returns the paths of all pages of the repository.
+func markdownFiles(t *testing.T) (files []string) {
+	t.Helper()
+	err := filepath.WalkDir("..", func(path string, d os.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && path != ".." && strings.HasPrefix(d.Name(), "."):
+			return filepath.SkipDir
+		case filepath.Ext(path) == ".md":
+			files = append(files, path)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
 }
 
 // goFile writes a source file and returns its path. A go command that is given this path resolves
@@ -181,17 +215,17 @@ func tenPorts(t *testing.T) string {
 	}
 }
 
-// blockTests names the tests that run or compile the code blocks of each document.
+// blockTests names the tests that run the commands of each document. TestSnippets compiles the Go
+// code of all documents.
 var blockTests = map[string][]func(*testing.T){
-	"README.md":          {TestReadmeActor, TestSnippets, TestReadmeCluster, TestReadmeImport, TestGoGet, TestDemo},
-	"CONTRIBUTING.md":    {TestSeedsCanBeRepeated},
-	"deploy/README.md":   {TestInstall}, // and TestChart, on Linux
-	"docs/actors.md":     {TestFirstCluster, TestSnippets},
-	"docs/workflows.md":  {TestSnippets},
-	"docs/operations.md": {TestBook, TestClusterOnOneMachine},
-	"docs/alerts.md":     {TestBook},
-	"docs/reference.md":  {TestReferenceCommands},
-	"docs/benchmarks.md": nil, // TestCommandsOfThePageAreValid, in the module bench
+	"README.md":                     {TestReadmeActor, TestSnippets, TestReadmeCluster, TestReadmeImport, TestGoGet, TestDemo},
+	"integration/README.md":         {TestSeedsCanBeRepeated},
+	"deploy/README.md":              {TestInstall}, // and TestChart, on Linux
+	"docs/develop/first-cluster.md": {TestFirstCluster},
+	"docs/operate/form.md":          {TestClusterOnOneMachine}, // and TestBook, like all runbooks
+	"docs/reference/http.md":        {TestReferenceCommands},
+	"docs/reference/actors.md":      {TestReferenceCommands},
+	"bench/README.md":               nil, // TestCommandsOfTheReadmeAreValid, in the module bench
 }
 
 // Only documents that a test reads have commands or Go code, and the make targets that they name exist.
@@ -199,13 +233,17 @@ func TestEveryBlockIsTested(t *testing.T) {
 	t.Parallel()
 	command := regexp.MustCompile(`(?m)^(cluster|curl|go|make) [a-z-]`)
 	makefile := readFile(t, "../Makefile")
-	for _, pattern := range []string{"../*.md", "../docs/*.md", "../deploy/*.md"} {
+	book := runbooks(t)
+	for _, pattern := range []string{"../*.md", "../docs/*.md", "../docs/*/*.md", "../docs/*/*/*.md", "../deploy/*.md",
+		"../integration/README.md"} {
 		files, _ := filepath.Glob(pattern)
 		for _, file := range files {
 			_, isTested := blockTests[strings.TrimPrefix(file, "../")]
+			isRunbook := slices.Contains(book, file)
+			isTested = isTested || isRunbook
 			for _, b := range fenced.FindAllStringSubmatch(readFile(t, file), -1) {
 				isCode := b[1] == "sh" || b[1] == "go"
-				if isCode && !isTested || !isCode && command.MatchString(b[2]) && !strings.HasSuffix(file, "operations.md") {
+				if b[1] == "sh" && !isTested || !isCode && command.MatchString(b[2]) && !isRunbook {
 					t.Errorf("%s: no test runs this block; mark it as sh or go, and see blockTests:\n%s", file, b[2])
 				}
 			}
@@ -242,7 +280,7 @@ func TestReadmeCluster(t *testing.T) {
 // The README's way to import the module is that of the tutorial, which TestFirstCluster runs.
 func TestReadmeImport(t *testing.T) {
 	line := strings.TrimSpace(code(t, "../README.md", "An actor", "sh"))
-	if !strings.Contains(code(t, "../docs/actors.md", firstCluster, "sh"), line) {
+	if !strings.Contains(tutorialCode(t, "sh"), line) {
 		t.Errorf("the tutorial lacks the command %q", line)
 	}
 }
@@ -251,7 +289,7 @@ func TestReferenceCommands(t *testing.T) {
 	testenv.Program(t, "curl")
 	t.Parallel()
 	script := "curl() { command curl --fail --silent --show-error \"$@\"; }\n"
-	for _, s := range sections(t, "../docs/reference.md") {
+	for _, s := range append(sections(t, "../docs/reference/http.md"), sections(t, "../docs/reference/actors.md")...) {
 		for _, b := range s.blocks {
 			if b.language == "sh" {
 				script += b.text
@@ -268,7 +306,7 @@ func TestReferenceCommands(t *testing.T) {
 
 func TestSeedsCanBeRepeated(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	script := "trap - EXIT\n" + code(t, "../CONTRIBUTING.md", "Run a seed again", "sh")
+	script := "trap - EXIT\n" + code(t, "README.md", "Run a seed again", "sh")
 	if out, err := shell(t, "..", script, "GOFLAGS="+os.Getenv("GOFLAGS")+" -vet=off"); err != nil || strings.Contains(out, "no tests") {
 		t.Fatalf("%v\n%s", err, out)
 	}

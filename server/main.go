@@ -7,9 +7,10 @@
 // subcommands.
 //
 // The subcommand agent runs a member. Most other subcommands (status, change, actors and so on)
-// are clients of the members' HTTP API. docs/operations.md describes the commands. Help texts use
-// the name of the binary, and hints always say "cluster". Environment variables always have the prefix CLUSTER_, as in
-// CLUSTER_HTTP_ADDR. Importing package cmd/cluster/demo adds the subcommand demo.
+// are clients of the members' HTTP API. docs/reference/commands.md describes the commands. Help
+// texts use the name of the binary, and hints always say "cluster". Environment variables always
+// have the prefix CLUSTER_, as in CLUSTER_HTTP_ADDR. Importing package cmd/cluster/demo adds the
+// subcommand demo.
 //
 // Exit codes:
 //

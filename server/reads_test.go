@@ -62,7 +62,7 @@ func (s *scene) putKeys(n int) {
 	wg.Wait()
 }
 
-// The limits are those of the rows move/* in docs/benchmarks.md.
+// The limits are those of the rows move/* in docs/internals/benchmarks.md.
 func TestBulkOperationsReadEachRecordAboutOnce(t *testing.T) {
 	testenv.SkipIfRace(t)
 	testenv.SkipIfShort(t)

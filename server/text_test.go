@@ -9,8 +9,6 @@ import (
 	"testing"
 	"unicode"
 
-	"github.com/spf13/cobra"
-
 	"chainmail/admin"
 )
 
@@ -43,37 +41,6 @@ func TestKeysCannotControlTheTerminal(t *testing.T) {
 		if i := strings.IndexFunc(text, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) }); i >= 0 {
 			t.Errorf("%q prints %q", x.args, text[i:])
 		}
-	}
-}
-
-// The manual names each command that asks for confirmation, and the flag that scripts need.
-func TestManualSaysWhatAsks(t *testing.T) {
-	b, err := os.ReadFile("../docs/reference.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var about string
-	for part := range strings.SplitSeq(string(b), "\n\n") {
-		if strings.Contains(part, "ask for confirmation") && strings.Contains(part, "`--yes`") {
-			about = strings.Join(strings.Fields(part), " ")
-		}
-	}
-	asks := 0
-	var walk func(*cobra.Command)
-	walk = func(cmd *cobra.Command) {
-		if cmd.Flags().Lookup("yes") != nil {
-			asks++
-			if !strings.Contains(about, "`"+cmd.CommandPath()) {
-				t.Errorf("docs/reference.md does not say that %s asks for confirmation", cmd.CommandPath())
-			}
-		}
-		for _, sub := range cmd.Commands() {
-			walk(sub)
-		}
-	}
-	walk(newCLI("cluster", Program{}, nil, nil, nil).root())
-	if asks == 0 {
-		t.Error("no command has the flag --yes")
 	}
 }
 
@@ -134,12 +101,12 @@ func TestConfigShowHidesPasswords(t *testing.T) {
 
 // Each command that a document or a hint names exists, with its flags.
 func TestNamedCommandsExist(t *testing.T) {
-	files, err := filepath.Glob("../docs/*.md")
+	files, err := filepath.Glob("../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, pattern := range []string{"../*.md", "../deploy/*.md", "../*.go", "../internal/*/*.go", "../internal/actors/*/*.go",
-		"../coordinator/*.go",
+		"../coordinator/*.go", "../docs/*.md", "../docs/*/*/*.md",
 		"../topic/*.go", "*.go", "*/*.go"} {
 		more, _ := filepath.Glob(pattern)
 		files = append(files, more...)

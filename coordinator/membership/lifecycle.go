@@ -31,7 +31,8 @@ const (
 )
 
 // transitions is the life cycle of a member. The first matching row applies. An event without a row
-// changes nothing. A member with an unknown ID begins as Standby. docs/protocol.md has the diagram.
+// changes nothing. A member with an unknown ID begins as Standby.
+// docs/internals/membership.md has the diagram.
 var transitions = []struct {
 	event     Event
 	from      State

@@ -45,7 +45,7 @@
 //	sums, assignment, arcs      range digests of the local copies; the ranges and replica sets of a member
 //	request, ratelimit          requests in flight, and the limit on their bytes
 //
-// docs/protocol.md specifies the protocol. The caller must:
+// docs/internals/protocol.md and docs/internals/handoff.md specify the protocol. The caller must:
 //   - carry out effects in order
 //   - make the content of a Persist durable before any later Send or Report that is not Early
 //   - answer every Execute with exactly one Executed, and every Load with exactly one Loaded

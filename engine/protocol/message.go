@@ -73,7 +73,7 @@ type Ask struct {
 
 // These delays decide whether a request still counts as a first attempt. After more than
 // MaxFreshTransit in transit or MaxFreshWait in queues, its caller may have retried it elsewhere, so it
-// is treated as a possible duplicate. This leaves one gap, see docs/limits.md: the caller
+// is treated as a possible duplicate. This leaves one gap, see docs/reference/errors.md: the caller
 // retries sooner than that, and the key drops the request from its dedup table sooner still.
 const (
 	MaxFreshTransit = 200 * time.Millisecond
@@ -403,7 +403,7 @@ type Digest struct {
 
 // Sum identifies a set of copies. It is the XOR of a 128-bit keyed hash of each copy's key, promise
 // and stamp. Pages need not be hashed, because a stamp names only one state. See
-// docs/protocol.md#sums for why different sets have different sums.
+// docs/internals/handoff.md#sums for why different sets have different sums.
 type Sum [2]uint64
 
 // Xor returns the sum of the copies that are in exactly one of the two sets.

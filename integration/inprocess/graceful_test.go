@@ -146,7 +146,7 @@ func TestRestartsOnSlowDisks(t *testing.T) {
 	})
 }
 
-// maxRestartPause is the longest pause that docs/guarantees.md promises for a planned restart.
+// maxRestartPause is the longest pause that docs/concepts/guarantees.md promises for a planned restart.
 const maxRestartPause = 200 * time.Millisecond
 
 // maxClose is the longest time that Node.Close may take, as its comment promises.

@@ -182,7 +182,7 @@ func (c *lifeCycleCase) isSettled() bool {
 }
 
 // TestEachStateWithEachEvent takes a member to each state of its life cycle, lets one event happen,
-// and ends all faults. It checks the rules in docs/protocol.md, "The life cycle of a member". In the
+// and ends all faults. It checks the rules in docs/internals/membership.md, "The life cycle of a member". In the
 // gate, each state meets only one event.
 func TestEachStateWithEachEvent(t *testing.T) {
 	testenv.SkipIfShort(t)

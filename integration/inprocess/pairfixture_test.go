@@ -21,7 +21,7 @@ import (
 	"chainmail/workflow"
 )
 
-// This file has the fixture of the tests that docs/interactions.md cites.
+// This file has the fixture of the tests of pairs of features in integration/guarantees.md.
 
 // card is the state of an actor type that uses all features.
 type card struct {

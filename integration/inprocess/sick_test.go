@@ -184,7 +184,7 @@ func TestSickMemberBlocksNoWrite(t *testing.T) {
 					fault.inject(c)
 					before := c.storedBytes(c.sick)
 					for end := time.Now().Add(fault.lasts); time.Now().Before(end); time.Sleep(time.Second) {
-						c.grow(3 * time.Second) // see docs/guarantees.md
+						c.grow(3 * time.Second) // see docs/concepts/guarantees.md
 					}
 					if added := c.storedBytes(c.sick) - before; fault.name == "full" && added > keysPerRound*1000 {
 						t.Errorf("the full member has stored %d more bytes", added)

@@ -1,5 +1,5 @@
 /*
- * One key across rings: what docs/protocol.md says, for spin to search.
+ * One key across rings: what docs/internals/protocol.md and handoff.md say, for spin to search.
  *
  * What is in it: placements in the order of the log, each member at a version of its own; promises and stamps; the fence;
  * quorums of S and S'; activations that write back, write and read; filling, refilling after lost memory, shrinking sets;

@@ -11,46 +11,55 @@ import (
 	"chainmail/internal/actors/calls"
 )
 
-// metric describes one metric of a member. Its value is read at each scrape.
-type metric struct {
-	name, help string
-	counter    bool
-	labels     []string
+// Metric describes one metric of a member. Its value is read at each scrape.
+type Metric struct {
+	Name, Help string
+	Type       string // gauge, counter or histogram
+	Labels     []string
 }
 
-func gauge(name, help string, labels ...string) *metric {
-	return &metric{"chainmail_" + name, help, false, labels}
+// Declared has all metrics of a member. It does not change after the package is initialized.
+var Declared []*Metric
+
+func declare(typ, name, help string, labels ...string) *Metric {
+	m := &Metric{"chainmail_" + name, help, typ, labels}
+	Declared = append(Declared, m)
+	return m
 }
 
-func counter(name, help string, labels ...string) *metric {
-	return &metric{"chainmail_" + name, help, true, labels}
+func gauge(name, help string, labels ...string) *Metric {
+	return declare("gauge", name, help, labels...)
 }
 
-// These are all metrics of a member. Ids are labels, never part of a name.
+func counter(name, help string, labels ...string) *Metric {
+	return declare("counter", name, help, labels...)
+}
+
+// IDs are labels, never part of a name. After a change, run make reference.
 var (
-	metricVersion        = gauge("placement_version", "Version of the placement that the engine goes by.")
-	metricRevision       = gauge("placement_revision", "Log entries that changed the placement.")
+	metricVersion        = gauge("placement_version", "Version of the placement that the engine uses.")
+	metricRevision       = gauge("placement_revision", "Raft log entries that have changed the placement.")
 	metricStage          = gauge("change_stage", "Stage of the active step: 0 stable, 1 copy, 2 switch.")
 	metricWaiting        = gauge("change_waiting_members", "Members whose report the active step waits for.")
-	metricMembers        = gauge("members", "Members in the log, by state: standby, joining, active, leaving, draining or left.", "state")
+	metricMembers        = gauge("members", "Registered members, by state: standby, joining, active, leaving, draining or left.", "state")
 	metricDown           = gauge("members_down", "Members that do not answer the leader.")
 	metricGone           = gauge("members_gone", "Members that neither this one nor any that it reaches can reach.")
 	metricLost           = counter("members_lost_total", "Times that this member found another one gone.")
 	metricRefilling      = gauge("members_refilling", "Members that lost their copies and fetch them again.")
-	metricMissingMembers = gauge("ring_missing_members", "Members that the ring has too few for the largest replica count in use.")
+	metricMissingMembers = gauge("ring_missing_members", "How many more members the ring needs for the largest replica count in use.")
 	metricStoreMissing   = gauge("members_store_missing", "Members that have started without a store that is still needed.")
 	metricHeldBack       = gauge("change_held_back", "1 if an automatic change fails the check in the label, otherwise 0.", "check")
 	metricSuspended      = gauge("removals_suspended", "1 while an operator has suspended automatic removals.")
 	metricClock          = gauge("clock_seconds", "This member's wall clock, as Unix time.")
 	metricLeader         = gauge("raft_leader", "1 on the leader.")
-	metricLag            = gauge("raft_apply_lag", "Log entries that are known here and not applied yet.")
-	metricSkipped        = counter("raft_skipped_entries_total", "Log entries that mean nothing and were skipped.")
+	metricLag            = gauge("raft_apply_lag", "Raft log entries that this member has but has not applied yet.")
+	metricSkipped        = counter("raft_skipped_entries_total", "Raft log entries that were skipped.")
 	metricRaftRefused    = counter("raft_refused_total", "Connections and messages of other members that were not let through to Raft.")
 	metricOld            = gauge("old_states",
 		"Keys that this member owns and whose state has an earlier schema version of its type.", "type")
-	metricCopies      = gauge("copies", "Keys of which something is stored here.")
+	metricCopies      = gauge("copies", "Keys of which this member stores a copy.")
 	metricActivations = gauge("activations", "Keys that are active here.")
-	metricCalls       = gauge("calls", "Calls of callers here that are not answered yet.")
+	metricCalls       = gauge("calls", "Calls that began at this member and are not answered yet.")
 	metricQueued      = gauge("queued_messages", "Messages that wait for their key.")
 	metricQueuedBytes = gauge("queued_bytes", "Bytes of the messages that wait for their key.")
 	metricAccount     = gauge("memory_account_bytes",
@@ -62,7 +71,7 @@ var (
 	metricRequests = counter("requests_total",
 		"Calls that callers here and clients have made, by outcome: ok, or the code of the error. "+
 			"Without an HTTP API, counting begins with the first scrape.", "type", "method", "outcome")
-	metricRequestTime = gauge("request_seconds",
+	metricRequestTime = declare("histogram", "request_seconds",
 		"Time until the caller had the answer.", "type", "method")
 	metricPanics   = counter("handler_panics_total", "Handlers of actors that panicked.")
 	metricExpired  = counter("expired_keys_total", "Keys that were deleted here because their TTL had ended.")
@@ -80,11 +89,11 @@ var (
 	metricWanted         = gauge("wanted_copies", "Copies that are known to be missing here.")
 	metricFilled         = gauge("filled", "1 if this member holds all its ranges.")
 	metricScrubbed       = counter("scrubbed_copies_total", "Copies whose pages were checked for damage.")
-	metricWrites         = counter("store_writes_total", "Writes to the store, each with all that had gathered.")
+	metricWrites         = counter("store_writes_total", "Batches written to the store.")
 	metricWriteTime      = counter("store_write_seconds_total", "Time that writes to the store took.")
 	metricRecordsRead    = counter("store_read_records_total", "Copies, pages and index entries read from the store.")
 	metricWrittenBytes   = counter("store_written_bytes_total", "Bytes written to the store's WAL and tables.")
-	metricRetries        = counter("store_retries_total", "Tries to reach the store's database that failed and were followed by another.")
+	metricRetries        = counter("store_retries_total", "Attempts to reach the store's database that failed and were retried.")
 	metricLiveBytes      = gauge("store_live_bytes", "Estimated size of the records in the store, without compression.")
 	metricDiskBytes      = gauge("store_disk_bytes", "Size of the files of the store.")
 	metricCompactionDebt = gauge("store_compaction_debt_bytes", "Estimate of what compactions have to rewrite to catch up.")
@@ -92,20 +101,20 @@ var (
 	metricDiskCapacity   = gauge("disk_capacity_bytes", "Size of the store's file system; 0 if it has none.")
 	metricDiskReserve    = gauge("disk_reserve_bytes", "With less free space than this, this member stores no new data.")
 	metricCacheBytes     = gauge("cache_bytes", "Estimated memory of the keys in the cache, with their activations.")
-	metricCacheLookups   = counter("cache_lookups_total", "Lookups in the caches of keys and of the store's blocks.", "cache", "result")
-	metricFrames         = counter("transport_frames_total", "Frames of the transport.", "lane", "direction")
+	metricCacheLookups   = counter("cache_lookups_total", "Lookups by cache (key or block) and result (hit or miss).", "cache", "result")
+	metricFrames         = counter("transport_frames_total", "Frames of the transport, by direction: in or out.", "lane", "direction")
 	metricBytes          = counter("transport_bytes_total", "Bytes of the transport's frames.", "lane", "direction")
 	metricRefused        = counter("transport_refused_total", "Handshakes that were refused.", "reason")
-	metricBad            = counter("transport_bad_frames_total", "Connections that were closed for a frame that breaks a rule.")
-	metricReconnects     = counter("transport_reconnects_total", "Connections that were made again.")
+	metricBad            = counter("transport_bad_frames_total", "Connections that were closed because of an invalid frame.")
+	metricReconnects     = counter("transport_reconnects_total", "Connections that were reestablished.")
 	metricCertificate    = gauge("certificate_expires_seconds",
 		"Seconds until this member's certificate expires. Without TLS there is none.")
-	metricConnections = gauge("transport_connections", "Open connections.")
+	metricConnections = gauge("transport_connections", "Open connections of the transport.")
 	metricMemory      = gauge("memory_used_ratio",
 		"Share of the memory limit that is in use after a garbage collection; 0 without a limit.")
 	metricLimit  = gauge("limit", "Limits of this member, under their names in the block limits of config.hcl.", "limit")
 	metricSaving = gauge("memory_saving",
-		"What waits for lack of memory: 0 nothing, 1 new calls are refused, 2 also copies of gained ranges wait.")
+		"Backpressure for lack of memory: 0 none, 1 new calls are refused, 2 also copies of gained ranges wait.")
 )
 
 // scrapeTimeout bounds how long a scrape waits for the engine.
@@ -113,9 +122,9 @@ const scrapeTimeout = time.Second
 
 // Metrics returns the current metrics of this member, sorted by name.
 func (r *Reporter) Metrics() (out []admin.Metric) {
-	put := func(m *metric, v float64, labels ...string) {
-		x := admin.Metric{Name: m.name, Help: m.help, Labels: map[string]string{}, Value: v, Counter: m.counter}
-		for i, name := range m.labels {
+	put := func(m *Metric, v float64, labels ...string) {
+		x := admin.Metric{Name: m.Name, Help: m.Help, Labels: map[string]string{}, Value: v, Counter: m.Type == "counter"}
+		for i, name := range m.Labels {
 			x.Labels[name] = labels[i]
 		}
 		out = append(out, x)
@@ -169,7 +178,7 @@ func boolValue(b bool) float64 {
 	return 0
 }
 
-func (r *Reporter) placement(put func(*metric, float64, ...string)) {
+func (r *Reporter) placement(put func(*Metric, float64, ...string)) {
 	p := r.Log.Placement()
 	put(metricStage, float64(p.Stage))
 	put(metricWaiting, float64(len(membership.Waiting(p))))
@@ -202,14 +211,14 @@ func (r *Reporter) placement(put func(*metric, float64, ...string)) {
 	put(metricRefusals, float64(r.Log.RefusedCommands()), "commands")
 }
 
-func (r *Reporter) engine(put func(*metric, float64, ...string)) {
+func (r *Reporter) engine(put func(*Metric, float64, ...string)) {
 	ctx, done := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer done()
 	s, err := r.Engine.Stats(ctx)
 	if err != nil {
 		return
 	}
-	for m, v := range map[*metric]int{metricCacheBytes: s.CacheBytes, metricActivations: s.Activations, metricCalls: s.Calls,
+	for m, v := range map[*Metric]int{metricCacheBytes: s.CacheBytes, metricActivations: s.Activations, metricCalls: s.Calls,
 		metricQueued: s.Queued, metricQueuedBytes: s.QueuedBytes, metricOrphans: s.Orphans, metricWanted: s.Wanted} {
 		put(m, float64(v))
 	}
@@ -223,7 +232,7 @@ func (r *Reporter) engine(put func(*metric, float64, ...string)) {
 	put(metricRefusals, float64(r.Engine.Refused()), "queue")
 }
 
-func (r *Reporter) actors(put func(*metric, float64, ...string)) {
+func (r *Reporter) actors(put func(*Metric, float64, ...string)) {
 	s, now := r.Host.Stats(), r.Host.Now()
 	put(metricPanics, float64(s.Panics.Load()))
 	put(metricAttempts, float64(s.Delivered.Load()), "ok")
@@ -239,14 +248,14 @@ func (r *Reporter) actors(put func(*metric, float64, ...string)) {
 	put(metricPaused, boolValue(r.Log.Placement().Delivery.Paused))
 }
 
-func (r *Reporter) store(put func(*metric, float64, ...string)) {
+func (r *Reporter) store(put func(*Metric, float64, ...string)) {
 	writes, took := r.Engine.Writes()
 	put(metricWrites, float64(writes))
 	put(metricWriteTime, took.Seconds())
 	put(metricCopies, float64(r.Store.Totals().Copies))
 	put(metricLiveBytes, float64(r.Store.Totals().Bytes))
 	usage, space := r.Store.Usage(), r.Store.Space()
-	for m, v := range map[*metric]uint64{metricRetries: usage.Retries, metricDiskBytes: usage.DiskBytes,
+	for m, v := range map[*Metric]uint64{metricRetries: usage.Retries, metricDiskBytes: usage.DiskBytes,
 		metricCompactionDebt: usage.CompactionDebtBytes, metricDiskFree: space.FreeBytes, metricDiskCapacity: space.CapacityBytes,
 		metricDiskReserve: space.ReserveBytes} {
 		put(m, float64(v))
@@ -257,7 +266,7 @@ func (r *Reporter) store(put func(*metric, float64, ...string)) {
 	put(metricCacheLookups, float64(usage.BlockCacheMisses), "block", "miss")
 }
 
-func (r *Reporter) transport(put func(*metric, float64, ...string)) {
+func (r *Reporter) transport(put func(*Metric, float64, ...string)) {
 	t := r.Transport.Stats()
 	for lane, l := range t.Lanes {
 		put(metricFrames, float64(l.FramesIn), lane, "in")

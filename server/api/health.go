@@ -135,7 +135,7 @@ func (l *problemList) addMembers(f facts) {
 	}
 	if ids := f.needed(func(m admin.MemberStatus) bool { return m.Store.Full }); len(ids) > 0 {
 		l.add(levelBad, "the disk is full on "+plural.List(ids, ", ")+", so new data has fewer copies, or is refused without a majority",
-			"enlarge the disk, delete keys or add a member; see docs/operations.md#a-disk-is-full")
+			"enlarge the disk, delete keys or add a member; see docs/operate/trouble/disk.md#a-disk-is-full")
 	}
 	for _, m := range f.activity.Members {
 		if m.Problem != "" && m.ID != f.Member { // the asked member's own is a readiness check
@@ -169,7 +169,7 @@ func (l *problemList) addCalls(f facts) {
 	if i := slices.IndexFunc(f.activity.Members, func(m admin.MemberStatus) bool { return m.Overload != "" }); i >= 0 {
 		m := f.activity.Members[i]
 		l.add(levelBad, "calls at member "+m.ID+" are refused for overload: "+m.Overload,
-			"lower the load, raise the limit, or add members; see docs/reference.md#limits")
+			"lower the load, raise the limit, or add members; see docs/reference/limits.md#overload")
 	}
 	if len(f.activity.Blocked) > 0 {
 		k := f.activity.Blocked[0]

@@ -8,10 +8,12 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// This file declares all routes. To add one, declare it here and write its handler.
+// This file declares all routes. To add one, declare it here, write its handler, and run
+// make reference.
 
 // The tags that group the routes in the OpenAPI document. Each actor type has one more.
 var (
+	callsTag     = tag{"Calls", "Call the methods of actors."}
 	keysTag      = tag{"Keys", "List, read, watch and delete the keys of any actor type."}
 	indexesTag   = tag{"Indexes", "Secondary indexes."}
 	workflowsTag = tag{"Workflows", "The runs of all workflows. The methods of a run are those of an actor."}
@@ -83,7 +85,7 @@ var (
 	})
 	_ = rawRoute[NoBody, map[string]any]((*Server).openapi, route{
 		pattern: "GET /v1/openapi.json", name: "getOpenAPI", right: Read, tag: statusTag,
-		summary: "This document",
+		summary: "The OpenAPI document of this member",
 	})
 )
 
@@ -133,7 +135,7 @@ var (
 	})
 	GetRaft = jsonRoute((*clusterHandlers).raft, route{
 		pattern: "GET /v1/operator/raft", name: "getRaft", right: Read, tag: recoveryTag,
-		summary: "State of the replicated log at this member",
+		summary: "State of the Raft log at this member",
 	})
 	Bootstrap = jsonRoute((*clusterHandlers).bootstrap, route{
 		pattern: "POST /v1/bootstrap", name: "bootstrap", right: Operate, tag: changesTag,
@@ -169,7 +171,7 @@ var (
 	})
 	SetLimits = rawRoute[membership.Limits, membership.Limits]((*clusterHandlers).limits, route{
 		pattern: "PUT /v1/limits", name: "setLimits", right: Operate, tag: changesTag,
-		summary:   "Change the cluster's limits; fields that are left out stay",
+		summary:   "Change the cluster's transfer limits; fields that are left out stay",
 		isPartial: true,
 		query:     timeoutOnly,
 		retry:     retrySetting,
@@ -251,12 +253,12 @@ var (
 	})
 	PlanRecovery = jsonRoute((*clusterHandlers).planRecovery, route{
 		pattern: "POST /v1/operator/recovery:plan", name: "planRecovery", right: Read, tag: recoveryTag,
-		summary: "What it would mean to form the log again without the voters that do not answer",
+		summary: "What it would mean to rebuild the Raft log without the voters that do not answer",
 		query:   timeoutOnly,
 	})
 	Recover = jsonRoute((*clusterHandlers).recover, route{
 		pattern: "POST /v1/operator/recovery", name: "recover", right: Operate, tag: recoveryTag,
-		summary: "Form the log again from the members that are left",
+		summary: "Rebuild the Raft log from the members that are left",
 		query:   timeoutOnly,
 	})
 )
@@ -469,13 +471,16 @@ var (
 // see document.addCall.
 var (
 	AskActor = rawRoute[any, json.RawMessage]((*actorHandlers).ask, route{
-		pattern: "POST /v1/actors/{type}/{key}/{method}", right: Write,
+		pattern: "POST /v1/actors/{type}/{key}/{method}", right: Write, tag: callsTag,
+		summary:    "Call a method; the body is its message. For a query, the right read suffices",
 		permission: methodInPath,
 		query:      []parameter{timeoutParameter, ttlParameter},
+		headers:    idHeaders,
 		retry:      retryWithKey,
 	})
 	ReadActor = rawRoute[any, json.RawMessage]((*actorHandlers).ask, route{
-		pattern: "GET /v1/actors/{type}/{key}/{method}", right: Read,
+		pattern: "GET /v1/actors/{type}/{key}/{method}", right: Read, tag: callsTag,
+		summary:    "Call a query, which is a method that only reads",
 		permission: methodInPath,
 		query:      timeoutOnly,
 	})

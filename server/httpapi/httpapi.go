@@ -14,7 +14,7 @@
 //
 // Set chainmail.Config.HTTPAddr to the address including the prefix, here
 // 127.0.0.1:8080/chainmail. Commands that contact other members find them by this address.
-// docs/reference.md describes the routes.
+// docs/reference/routes.md describes the routes.
 //
 // Method, JSON and Error help with the application's own routes.
 package httpapi

@@ -40,7 +40,7 @@ const (
 	// elsewhereFile lists bugs that no seed is known to find, but that another test finds.
 	elsewhereFile = "testdata/found-by-tests.txt"
 	// plantedTable has the results of the last search for all bugs, which began with seed 1.
-	plantedTable = root + "/docs/planted.md"
+	plantedTable = root + "/integration/planted.md"
 )
 
 // plantedTimeout ends the search for a bug that keeps a run from ending. Nothing else would detect

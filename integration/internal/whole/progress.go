@@ -20,7 +20,7 @@ const (
 	// delay calls by the same time.
 	maxLatency = 200 * time.Millisecond
 
-	// These are the times by which a fault may delay calls, as docs/guarantees.md promises. A call
+	// These are the times by which a fault may delay calls, as docs/concepts/guarantees.md promises. A call
 	// may take maxLatency after that.
 
 	crashDelay    = 300 * time.Millisecond  // a process died, so that its port refuses connections

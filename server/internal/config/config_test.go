@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-var update = flag.Bool("update", false, "update config.hcl.example")
+var update = flag.Bool("update", false, "write config.hcl.example and docs/reference/settings.md")
 
 const exampleFile = "../../../config.hcl.example"
 
@@ -27,7 +27,7 @@ func TestExampleIsComplete(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(got) != want {
-		t.Errorf("config.hcl.example differs from the keys in the code; run go test ./server/internal/config -update")
+		t.Errorf("config.hcl.example differs from the keys in the code; run make reference")
 	}
 	f, err := read(got)
 	if err != nil {
