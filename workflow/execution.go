@@ -71,7 +71,8 @@ func (d *definition) execute(ctx context.Context) error {
 		}
 	}
 	if started, ok := x.host.TakePassed().(loaded); ok {
-		// The start may never be committed. That is safe, because the function acts only through
+		// The handler that starts a run passes its state here, so that the start and the first step share
+		// a commit. The start may never be committed. That is safe, because the function acts only through
 		// steps, and the next round checks that the run exists.
 		x.setReplay(newReplay(x, started))
 		x.replay.runBranches()

@@ -168,7 +168,8 @@ func Update(e *protocol.Execute, x *protocol.Executed) {
 			// This flag puts the key into the index of expiries, whose wake-ups have a rate limit.
 			data = append(data, 1)
 		}
-		// Even if the time is the same, the write makes the core send DueMethod for whatever else is due.
+		// A wake-up may have done only a part of the work that is due. So it writes even the same time, which
+		// makes the core send DueMethod again. If it has changed nothing, that would be a busy loop.
 		x.Changes = append(x.Changes, protocol.Change{Name: protocol.DuePage, Data: data})
 	case due == 0 && old != 0:
 		x.Changes = append(x.Changes, protocol.Change{Name: protocol.DuePage, Delete: true})
