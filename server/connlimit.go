@@ -234,7 +234,7 @@ func (l *connLimiter) hold(r *http.Request) bool {
 
 func (l *connLimiter) countRefusal(message string, c *limitedConn) {
 	l.refused.Add(1)
-	l.log.Warn(message, "peer", c.from.String(), "limit", l.limit())
+	l.log.Warn(message, "peer", c.RemoteAddr(), "limit", l.limit())
 }
 
 // reserve returns the number of connections that are kept for new ones. The caller holds mu.
