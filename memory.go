@@ -12,9 +12,11 @@ import (
 )
 
 const (
-	// baseMemory is what a busy member needs whatever its limit: the runtime, rings and sums, the
-	// buffers of compactions, and headroom for the garbage collector. The accounts share the rest.
-	baseMemory = 80 << 20
+	// A busy member needs memory outside the accounts: for the runtime, rings and sums, the buffers of
+	// compactions, and as headroom for the garbage collector. That is minBaseMemory and a quarter of the
+	// limit, but at most maxBaseMemory.
+	minBaseMemory = 16 << 20
+	maxBaseMemory = 80 << 20
 	// minMemory is the smallest Limits.Memory. An idle member needs about a quarter of it.
 	minMemory = 64 << 20
 	// assumedMemory takes the place of the spare memory if there is no limit.
@@ -74,7 +76,7 @@ func spareMemory(limit int64) int {
 	if limit <= 0 {
 		return assumedMemory
 	}
-	return int(max(limit-baseMemory, limit/2))
+	return int(limit - min(minBaseMemory+limit/4, maxBaseMemory, limit/2))
 }
 
 // setBudget gives the accounts of b their limits. memory is the limit of the process in bytes, or 0 for none.

@@ -166,7 +166,7 @@ func (b *Backend) verify() error {
 func (b *Backend) options() *pebble.Options {
 	// A compaction needs space for its output before it deletes its input, so its size must be well below
 	// the reserve. It reads either the base level and all of level 0, or up to 25 tables.
-	memTable := min(uint64(b.cfg.MemoryBytes)/8, maxMemTableBytes, b.reserve/32) // Pebble subtracts it from CacheSize
+	memTable := min(uint64(b.cfg.MemoryBytes)/4, maxMemTableBytes, b.reserve/32) // Pebble subtracts it from CacheSize
 	baseLevel, table := int64(b.reserve/16), int64(b.reserve/64)
 	o := &pebble.Options{
 		FS: &b.files, Lock: b.lock, Logger: logger{b}, Merger: writeCountMerger,
