@@ -57,8 +57,10 @@ func shares(b *budget.Budget, l Limits) (fixed, borrowing []share) {
 		{"application_requests", &budget.ApplicationRequests, 1, budget.MaxApplicationRequests},
 	}
 	borrowing = []share{
-		{"replication", &b.Replication, 3, 256 << 20},
+		{"replication", &b.Replication, 2, 256 << 20},
 		{"transfers", &b.Transfers, 2, 256 << 20},
+		{"parked", &b.Parked, 1, 256 << 20},
+		{"cold_writes", &b.ColdWrites, 1, 256 << 20},
 		{"writes", &b.Writes, 2, 64 << 20},
 		{"inbox", &b.Inbox, 1, 256 << 20},
 		{"outcomes", &b.Outcomes, 1, l.QueuedBytes/4 + 1},

@@ -45,8 +45,8 @@ const (
 	// maxEffects and the account Writes limit the backlog. Beyond them, the workers block. Otherwise a
 	// member whose disk is slower than those of the other replicas would run out of memory.
 	maxEffects = 65536
-	// writeCopies is how often the pages of a batch are in memory while it is written: in the
-	// next batch, which can be as large, as records, in the backend, and in its WAL.
+	// A batch that is being written takes writeCopies times the size of its pages. They are in memory as
+	// records, in the backend and in its WAL, and the next batch can be as large.
 	writeCopies = 4
 	// maxWrites is the number of batches in progress: one that is being synced, and the next.
 	maxWrites = 2

@@ -44,8 +44,9 @@ const (
 	maxQueuedPulls = 8
 	// Below fewItems, no sender can be refused for the number of its messages.
 	fewItems = 1 << 10
-	// Small messages may exceed a full account by overdraftBytes, so that locks are renewed and ordinary writes
-	// commit beside a flood of large ones. A message may take 1/overdraftDivisor of what is left of that.
+	// Small messages may exceed a full account, so that locks are renewed and ordinary writes commit beside a
+	// flood of large ones. The queues have overdraftBytes for them. A message is small if overdraftDivisor
+	// messages of its size would still fit.
 	overdraftBytes   = 1 << 20
 	overdraftDivisor = 64
 )

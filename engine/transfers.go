@@ -42,7 +42,8 @@ const (
 
 func (t *transfers) init(workers int, b *budget.Budget) {
 	t.inbox.init(workers, b)
-	t.accounts[forPages] = &b.Transfers // they wait while calls are served, and must not take the room of those
+	// Throttled transfers wait long in their queue. In a shared account, they would leave no room for writes.
+	t.accounts[forPages] = &b.Transfers
 	t.timer = time.NewTimer(0)
 }
 

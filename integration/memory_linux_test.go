@@ -35,7 +35,7 @@ const (
 
 // Callers with permission fill all accounts of a member at once, and use all its connections. The member must
 // stay within its memory, renew a lock and answer health checks. The program holds ballast for the accounts
-// that are not listed at the end.
+// that no caller can keep full.
 func TestFullBudgetFitsTheMemoryLimit(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
 	c := startClusterWith(t, build(t, "..", "./integration/internal/member/full"), 3, process.Settings{Store: "pebble", Multiplier: 1,
@@ -79,8 +79,8 @@ func TestFullBudgetFitsTheMemoryLimit(t *testing.T) {
 			t.Errorf("renew the lock: %v", err)
 		}
 		// A member that is short of memory is not ready, but it must say so.
-		if text := get("/readyz"); text != "ok\n" && !strings.Contains(text, "memory") {
-			t.Errorf("/readyz: got %q, want ok or the state of its memory", text)
+		if text := get("/readyz"); text != "ok\n" && !strings.Contains(text, "of the memory limit") {
+			t.Errorf("/readyz: got %q, want ok or a lack of memory", text)
 		}
 		noteAccounts(get("/metrics"), fullest)
 	}

@@ -15,7 +15,7 @@ const expiredText = "the deadline passed before the message was run"
 func (o *owner) enqueue(h *queuedMessage) {
 	if h.Method == protocol.ContinueMethod {
 		// The runner tells the core that postponed messages can run now.
-		// It takes no place in the mailbox, so neither a limit nor a slow handler can keep it out.
+		// That message takes no place in the mailbox, so neither a limit nor a slow handler can keep it out.
 		o.continuePostponed(h)
 		return
 	}
@@ -181,7 +181,7 @@ func (o *owner) executed(in *protocol.Executed) {
 	h, e := a.executing, a.execute
 	a.executing = nil
 	a.execute = nil
-	// An actor with timers must not be evicted. A method that bypasses it cannot tell if it has any.
+	// An actor with timers must not be evicted. A method that bypasses the actor does not know its timers.
 	if !protocol.MethodOf(h.Method).BypassesActor {
 		a.pinned = in.Pinned
 	}

@@ -43,7 +43,7 @@ func (c *copies) await(m *protocol.Message, k protocol.Key) *slot {
 		c.cache.hits++
 		return c.cache.retain(s)
 	}
-	if c.env.cfg.Durable && !c.env.total.loading.tryAcquire(maxParked) {
+	if c.env.cfg.Durable && !tryHold(m, &c.env.total.loading, &c.env.total.ColdWrites) {
 		return nil
 	}
 	s := c.cache.use(k)
@@ -51,7 +51,6 @@ func (c *copies) await(m *protocol.Message, k protocol.Key) *slot {
 		return s
 	}
 	s.loading.requests = append(s.loading.requests, *m)
-	c.env.total.chargeWaiting(m, 1)
 	return nil
 }
 
@@ -67,10 +66,9 @@ func (c *Core) loaded(in *Loaded) {
 	requests := s.loading.requests
 	s.loading = nil
 	c.env.total.loads.Add(-1)
-	c.env.total.loading.release(len(requests))
 	hits := c.copies.cache.hits
 	for i := range requests {
-		c.env.total.chargeWaiting(&requests[i], -1)
+		endHold(&requests[i], &c.env.total.loading, &c.env.total.ColdWrites)
 		c.receive(&requests[i])
 	}
 	c.copies.cache.hits = hits // these requests were misses

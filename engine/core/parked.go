@@ -25,12 +25,12 @@ func (p *parked) release() {
 	rest := p.ready // these arrived after the parked messages, so they stay behind them
 	p.ready = queue[protocol.Message]{}
 	for _, m := range p.messages {
+		endHold(&m, &p.env.total.parked, &p.env.total.Parked)
 		p.ready.push(m)
 	}
 	for rest.len() > 0 {
 		p.ready.push(rest.pop())
 	}
-	p.env.total.parked.release(len(p.messages))
 	p.messages = nil
 }
 
@@ -44,14 +44,13 @@ const maxParked = 8192
 func (p *parked) add(m protocol.Message) {
 	b, ask := m.Body.(*protocol.Ask)
 	switch {
-	case p.env.total.parked.tryAcquire(maxParked):
+	case tryHold(&m, &p.env.total.parked, &p.env.total.Parked):
 		p.messages = append(p.messages, p.withArrivalTime(m))
-		p.env.total.chargeWaiting(&m, 1)
 		if ask {
 			p.watch(b.Deadline)
 		}
 	case ask:
-		why := fmt.Sprintf("member %s has %d messages waiting for placement %d", p.env.cfg.Self, maxParked, m.Version)
+		why := fmt.Sprintf("member %s has too many messages waiting for placement %d", p.env.cfg.Self, m.Version)
 		p.cluster.refuse(m.From, b.ID, protocol.CodeOverloaded, why)
 	}
 }
@@ -91,8 +90,7 @@ func (p *parked) expire() {
 			return false
 		}
 		left--
-		p.env.total.parked.release(1)
-		p.env.total.chargeWaiting(&m, -1)
+		endHold(&m, &p.env.total.parked, &p.env.total.Parked)
 		why := fmt.Sprintf("member %s does not have placement %d yet", p.env.cfg.Self, m.Version)
 		p.cluster.refuse(m.From, b.ID, protocol.CodeUnavailable, why)
 		return true

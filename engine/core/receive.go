@@ -133,7 +133,6 @@ func (c *Core) receiveInOrder(m *protocol.Message) {
 		return
 	}
 	c.parked.ready.push(c.parked.withArrivalTime(*m))
-	c.env.total.chargeWaiting(m, 1)
 }
 
 // receiveParked handles a bounded number of the requests that had to wait for a newer placement,
@@ -141,7 +140,6 @@ func (c *Core) receiveInOrder(m *protocol.Message) {
 func (c *Core) receiveParked() {
 	for n := min(c.parked.ready.len(), c.env.memberWalkBudget()/4+1); n > 0; n-- {
 		m := c.parked.ready.pop()
-		c.env.total.chargeWaiting(&m, -1)
 		c.receive(&m)
 	}
 }

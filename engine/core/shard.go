@@ -111,12 +111,28 @@ func (t *total) add(messages, bytes int) {
 	t.Mailboxes.Charge(bytes)
 }
 
-// chargeWaiting adds the data of a request that has to wait to the account on which it has arrived, or takes
-// it off if sign is -1. So the member refuses further large requests while many are waiting.
-func (t *total) chargeWaiting(m *protocol.Message, sign int) {
-	if ask, isAsk := m.Body.(*protocol.Ask); isAsk {
-		t.Inbox.Charge(sign * len(ask.Body))
-	} else {
-		t.Replication.Charge(sign * protocol.PageDataOf(m.Body))
+// tryHold reserves a permit, and memory of an account, for a request that has to wait. It has left the inbox, whose
+// accounts no longer count it.
+func tryHold(m *protocol.Message, permits *semaphore, memory *budget.Account) bool {
+	if !permits.tryAcquire(maxParked) {
+		return false
 	}
+	if n := dataBytes(m); n > 0 && !memory.Reserve(n, 0) {
+		permits.release(1)
+		return false
+	}
+	return true
+}
+
+// endHold gives back what tryHold has reserved.
+func endHold(m *protocol.Message, permits *semaphore, memory *budget.Account) {
+	permits.release(1)
+	memory.Release(dataBytes(m))
+}
+
+func dataBytes(m *protocol.Message) int {
+	if ask, isAsk := m.Body.(*protocol.Ask); isAsk {
+		return len(ask.Body)
+	}
+	return protocol.PageDataOf(m.Body)
 }

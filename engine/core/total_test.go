@@ -140,25 +140,29 @@ func TestWaitingRequestsStayInTheBudget(t *testing.T) {
 	const bytes = 1000
 	s := newScene(3, func(string) *contents { return nil })
 	a, key := s.cores["a"], protocol.Key{Type: "t", Name: "cold"}
-	check := func(what string, wantPages, wantCalls int) {
+	total := a.env.total
+	total.Parked.SetLimit(3 * bytes)
+	total.ColdWrites.SetLimit(bytes)
+	check := func(what string, wantParked, wantCold int) {
 		t.Helper()
-		if pages, calls := a.env.total.Replication.Used(), a.env.total.Inbox.Used(); pages != wantPages || calls != wantCalls {
-			t.Errorf("%s: got %d bytes of pages and %d of calls, want %d and %d", what, pages, calls, wantPages, wantCalls)
+		if parked, cold := total.Parked.Used(), total.ColdWrites.Used(); parked != wantParked || cold != wantCold {
+			t.Errorf("%s: got %d parked and %d cold bytes, want %d and %d", what, parked, cold, wantParked, wantCold)
 		}
 	}
-	stamp := writtenBy("b", 2, 1).Stamp
-	for _, b := range []protocol.Body{
-		&protocol.Accept{Op: 1, Key: key, Stamp: stamp, Pages: []protocol.Page{{Data: make([]byte, bytes)}}},
-		&protocol.Ask{ID: 1, Request: protocol.Request{Key: key, Body: make([]byte, bytes)}, Deadline: 10 * ms},
-	} {
+	ask := &protocol.Ask{ID: 1, Request: protocol.Request{Key: key, Body: make([]byte, bytes)}, Deadline: 10 * ms}
+	accept := &protocol.Accept{Op: 1, Key: key, Stamp: writtenBy("b", 2, 1).Stamp, Pages: []protocol.Page{{Data: ask.Body}}}
+	for _, b := range []protocol.Body{ask, accept, accept, accept} {
 		a.Step(0, &Recv{protocol.Message{From: "b", FromInc: 2, To: "a", Version: 5, Body: b}}, nil)
 	}
-	check("without a placement", bytes, bytes)
+	check("without a placement", 3*bytes, 0)
 	a.Step(20*ms, &Tick{}, nil)
-	check("after the call's deadline", bytes, 0)
+	check("after the call's deadline", 2*bytes, 0)
 	a.Step(20*ms, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", nil)}, nil)
 	a.Step(30*ms, &Tick{}, nil)
-	check("while the copy is loaded", bytes, 0)
+	check("while the copy is loaded", 0, bytes)
 	a.Step(30*ms, &Loaded{Copy: protocol.StoredCopy{Key: key}}, nil)
 	check("at the end", 0, 0)
+	if parked, loading := total.parked.taken.Load(), total.loading.taken.Load(); parked != 0 || loading != 0 {
+		t.Errorf("got %d and %d permits that are still taken", parked, loading)
+	}
 }

@@ -17,6 +17,8 @@ type Budget struct {
 
 	Replication Account // pages from other members that wait for a core
 	Transfers   Account // the same for the handoff, and for comparisons between replicas
+	Parked      Account // requests that wait for a newer placement
+	ColdWrites  Account // pages from other members that wait until their copy has been read
 	Loads       Account // copies that were read from the store, and wait for a core
 	Writes      Account // pages on their way to the disk, and in the messages that wait for them
 	Inbox       Account // calls and answers that wait for a core
@@ -86,7 +88,7 @@ const unlimited = math.MaxInt / 4
 func (a *Account) SetLimit(bytes int) { a.terms.Store(&terms{share: cmp.Or(bytes, unlimited)}) }
 
 // Lend lets some accounts together exceed their limits by the given bytes, until their limits are set again.
-// The keys of maxBytes are these accounts, and its values their limits with what they borrow.
+// The keys of maxBytes are these accounts. Each value caps an account's share plus what it borrows.
 func Lend(bytes int, maxBytes map[*Account]int) {
 	p := &pool{bytes, slices.Collect(maps.Keys(maxBytes))}
 	for a, maximum := range maxBytes {
@@ -123,8 +125,8 @@ func (a *Account) Used() int { return int(a.used.Load()) }
 // Refusals returns how many reservations have failed.
 func (a *Account) Refusals() uint64 { return a.refusals.Load() }
 
-// Reserve adds n bytes for a caller that has held bytes of the account already. It reports false instead
-// unless Used() + held < Limit(). So one caller gets about half of the account, and the next half of the rest.
+// Reserve adds n bytes for a caller that has held bytes of the account already. It fails and reports false
+// if Used() + held >= Limit(). So one caller gets about half of the account, and the next half of the rest.
 func (a *Account) Reserve(n, held int) bool {
 	limit := a.Share()
 	if a.Used()+held >= limit/2 { // below that, a look at the other accounts would only cost time

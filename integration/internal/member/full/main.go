@@ -33,7 +33,8 @@ var ballast [][]byte
 
 func setup(ctx context.Context, n *chainmail.Node, _ *http.ServeMux) error {
 	b := &member.Of(n).Caller.Budget
-	for _, a := range []*budget.Account{&b.Replication, &b.Transfers, &b.Outcomes, &b.Changes, &budget.ApplicationRequests} {
+	for _, a := range []*budget.Account{&b.Replication, &b.Transfers, &b.Parked, &b.ColdWrites, &b.Outcomes, &b.Changes,
+		&budget.ApplicationRequests} {
 		ballast = append(ballast, bytes.Repeat([]byte{1}, a.Share())) // zeros would not be resident
 	}
 	begin := make(chan os.Signal, 1)
