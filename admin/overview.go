@@ -15,7 +15,6 @@ type Overview struct {
 	Late      []SlowKey       `json:"late"`             // keys with slow pending calls, the oldest call first
 	Blocked   []BlockedKey    `json:"blocked"`          // some keys whose calls fail or wait now because of the cluster
 	Events    []Event         `json:"events"`           // events seen by the reporting member, the newest first
-	Totals    []TypeTotal     `json:"totals"`           // of the types that have keys; nil if no member sent its counts
 }
 
 // Ownership shows which members own the token space, sampled in equal parts.

@@ -65,9 +65,8 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 		return out, err
 	}
 	var wg sync.WaitGroup
-	// These requests may wait for a silent member, so they run concurrently. So do the two below.
+	// Both requests may wait for a silent member, so they run concurrently. So do the two below.
 	wg.Go(func() { out.Members = r.Members(ctx) })
-	wg.Go(func() { out.Totals = r.typeTotals(ctx, p) })
 	all := r.activities(ctx, p)
 	wg.Wait()
 	if p.Running != nil {
@@ -93,8 +92,9 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 	return out, nil
 }
 
-// typeTotals estimates the keys and bytes of each type. It returns nil if no member answers.
-func (r *Reporter) typeTotals(ctx context.Context, p *membership.Placement) []admin.TypeTotal {
+// TypeTotals estimates the keys and bytes of each type. It returns nil if no member answers.
+func (r *Reporter) TypeTotals(ctx context.Context) []admin.TypeTotal {
+	p := r.Log.Placement()
 	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()
 	counts, _ := r.countAll(ctx, p)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/admin"
+	"chainmail/internal/member"
 )
 
 // Overview describes the health and current activity of a cluster, for the web console.
@@ -22,6 +23,8 @@ type Overview struct {
 	// Fields has the fields of each type's state in the order of their declaration, without values. It
 	// lacks kv and counter.
 	Fields map[string][]StateField `json:"fields"`
+	// Totals has the types that have keys. It is nil if no member has sent its counts.
+	Totals []admin.TypeTotal `json:"totals"`
 	admin.Overview
 }
 
@@ -90,8 +93,10 @@ func (h *clusterHandlers) overview(_ context.Context, r *http.Request, _ NoBody)
 }
 
 func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {
+	totals := make(chan []admin.TypeTotal, 1) // both requests may wait for a silent member
+	go func() { totals <- member.Of(h.node).Reporter.TypeTotals(ctx) }()
 	all, err := h.node.Admin().Overview(ctx)
-	out := Overview{Status: h.statusNow(ctx, all), Overview: all,
+	out := Overview{Status: h.statusNow(ctx, all), Overview: all, Totals: <-totals,
 		Types: h.types.typeNames(), Workflows: h.types.workflows(), Topics: h.types.topics(), Fields: h.types.fields()}
 	out.Health = out.Status.summary()
 	return out, err

@@ -38,7 +38,7 @@ export function Health({ level, text, next }) {
 }
 
 // colorOf returns the attributes that give an element the color of a member. That depends only on its
-// ID. IDs with consecutive numbers are apart by the golden ratio of the range of hues, so they differ much.
+// ID. IDs with consecutive numbers are 55/144 of the range of hues apart, so that any few of them differ much.
 // The range leaves out red and orange, which mean trouble.
 function colorOf(id) {
   const hash = [...id].reduce((h, c) => (10 * h + c.codePointAt()) % 144, 0);
