@@ -137,8 +137,8 @@ func run() error {
 	if o.list {
 		return printNames()
 	}
-	if _, err := os.Stat(page); o.write && err != nil { // before the work of many minutes
-		return fmt.Errorf("run --write in the directory bench: %w", err)
+	if text, _ := os.ReadFile(page); o.write && !results.Match(text) { // before the work of many minutes
+		return fmt.Errorf("%s has no results to replace; run --write in the directory bench", page)
 	}
 	if !o.busy {
 		if err := refuseIfBusy(); err != nil {

@@ -76,7 +76,7 @@ func (c *fetcher) fetchSnapshot(ctx context.Context, after uint64) []byte {
 			return b // if the leader has nothing newer, nobody has
 		}
 	}
-	// Any process with a certificate can become a non-voter, so only voters are asked.
+	// Any process with a certificate can become a non-voter, so the voters come first.
 	var voters []peer.Destination
 	for _, v := range c.otherVoters() {
 		if !c.isUnreachable(string(v.ID)) { // it would only delay the next fetch
@@ -84,7 +84,9 @@ func (c *fetcher) fetchSnapshot(ctx context.Context, after uint64) []byte {
 		}
 	}
 	b, isAnswered := fetchFrom(ctx, after, timeout, voters...)
-	if !isAnswered && leader == "" { // all voters that this member knows may have been replaced while it was offline
+	// All voters that this member knows may have been replaced while it was offline. Only then does it trust
+	// another member to name the leader.
+	if !isAnswered && leader == "" {
 		b, _ = fetchFrom(ctx, after, timeout, c.toLeader)
 	}
 	return b

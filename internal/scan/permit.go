@@ -15,9 +15,11 @@ type permit struct {
 
 type permitKey struct{}
 
-// WithPermit waits until the account has room for a page of keys, or ctx ends. It is for callers outside the
-// program, whose number has no other limit. Listings with the returned context must run one at a time. They
-// give the memory back while they pause, so that a query that waits for an index keeps no others out.
+// WithPermit reserves the memory for a page of keys, and waits until the account has room. If ctx ends first, it
+// reserves nothing. It is for callers outside the program, whose number has no other limit.
+//
+// Only one listing at a time may use the returned context. A listing gives the memory back while it pauses, so
+// that a query that waits for an index keeps no others out.
 func WithPermit(ctx context.Context, listings *budget.Account) (_ context.Context, release func()) {
 	p := &permit{listings: listings}
 	p.acquire(ctx)
