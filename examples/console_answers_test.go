@@ -122,6 +122,10 @@ func TestConsoleShowsNoHealthyMemberInRed(t *testing.T) {
 	many := strings.Replace(overview("null"), `{"id": "d"`, strings.Join(members, "")+`{"id": "d"`, 1)
 	b := openConsole(t, map[string]func() string{"/v1/overview": func() string { return many }})
 	b.shows("members", "m199 up")
+	var count int
+	if b.run(`document.querySelectorAll("#members th button").length`, &count); count < len(members) {
+		t.Fatalf("got %d members, want at least %d", count, len(members))
+	}
 	var red []string
 	b.run(`[...document.querySelectorAll("#members th button")].filter(x => {
 		const pen = document.createElement("canvas").getContext("2d");

@@ -60,6 +60,9 @@ func actorsListCmd(c *cli) *cobra.Command {
 				fmt.Fprintln(w, "KEY\tOWNER\tVALUE")
 				for _, it := range items {
 					value := decodedText(api.Decoded{Value: it.Value, Error: it.Error})
+					if it.Old || it.Newer { // the list has no value then, and null would look like a lost state
+						value = "(in another schema version)"
+					}
 					fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(it.Name.String()), it.Member, truncate(value, maxCellWidth))
 				}
 			})

@@ -47,7 +47,7 @@ func (r Rollout) String() string {
 	for _, index := range r.Drops {
 		changes = append(changes, "no index "+index)
 	}
-	when := "most replicas of some key have that program, and the last one stops"
+	when := "some key has no running replica with the old program"
 	if len(r.FinalOnStop) > 0 {
 		when = "any of these members stops: " + plural.List(r.FinalOnStop, ", ")
 	}
