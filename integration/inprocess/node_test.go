@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -209,7 +208,7 @@ func TestFullPlacementQueueIsOverloaded(t *testing.T) {
 	member.Of(caller).Engine.SetPlacement(v)
 	began := time.Now()
 	_, err := caller.Counter().Add(ctx, key, 1)
-	want := fmt.Sprintf("%s has %d messages waiting for placement", owner.ID(), parked)
+	want := owner.ID() + " has too many messages waiting for placement"
 	if !errors.Is(err, rpc.ErrOverloaded) || !strings.Contains(err.Error(), want) {
 		t.Errorf("after %s: %v", time.Since(began), err)
 	}
