@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"os"
 	"reflect"
 	"slices"
 	"strconv"
@@ -59,6 +60,8 @@ func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
 	switch {
 	case errors.Is(err, errBodyBudget):
 		return problem("overloaded", "%v", err)
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return problem("bad-request", "the body has not arrived in time; nothing has run, so send the request again")
 	case errors.As(err, &big):
 		return problem("bad-request", "the body has more than %d bytes", big.Limit)
 	case err != nil:
