@@ -47,7 +47,7 @@ func TestRollingUpdateNeedsNoCommand(t *testing.T) {
 			testenv.VirtualTime(t, func(t *testing.T) {
 				r := startUsers(t, 5, indexedUsers("mail"))
 				r.next = next
-				for i, status := range []string{"on m0, which can still be rolled back; the rollout becomes final when most replicas",
+				for i, status := range []string{"on m0, which can still be rolled back; the rollout becomes final when some key",
 					"final when any of these members stops: m2, m3, m4", "", "", "[]"} {
 					r.Stop(i)
 					r.writeAll(fmt.Sprint("while member ", i, " is stopped"))
