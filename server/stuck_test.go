@@ -113,7 +113,7 @@ func (s *scene) until(what string, f func() bool) {
 }
 
 func (s *scene) remove(i int) {
-	s.do(fmt.Sprintf("cluster change apply --remove m%d --yes --detach", i))
+	s.do(fmt.Sprintf("cluster change apply --remove m%d --yes --detach --accept down,replicas,voters", i))
 }
 
 func (s *scene) ended() {
@@ -187,7 +187,8 @@ func TestStuckChange(t *testing.T) {
 		{name: "down", who: "m2", why: "it is down", help: restart,
 			begin: func(s *scene) { s.kill(2); s.remove(3) },
 			mend:  func(s *scene) { s.Restart(2) }},
-		{name: "down permanently", who: "m2", why: "it is down", help: "cluster change apply --retarget --remove m2",
+		{name: "down permanently", options: chainmailtest.Options{Members: 5},
+			who: "m2", why: "it is down", help: "cluster change apply --retarget --remove m2",
 			begin: func(s *scene) { s.kill(2); s.remove(3) }},
 		{name: "silent", who: "m2", why: "it is down", help: restart,
 			begin: func(s *scene) { s.Pause(2); s.down(2); s.remove(3) },
@@ -232,8 +233,9 @@ func TestStuckChange(t *testing.T) {
 		{name: "a small transfer limit", who: "m2", why: "no more than 1 bytes", help: "cluster limits --rate 0",
 			begin: func(s *scene) { s.fill(256 << 10); s.do("cluster limits --rate 1"); s.remove(3) }},
 		{name: "a replica count that needs all", options: chainmailtest.Options{Members: 3, Replicas: 2},
-			who: "m2", why: "it is down", help: "cluster change apply --retarget --remove m2",
-			begin: func(s *scene) { s.kill(2); s.do("cluster change apply --replicas 3 --detach") }},
+			who: "m2", why: "it is down", help: restart, // without m2, too few members would be left
+			begin: func(s *scene) { s.kill(2); s.do("cluster change apply --replicas 3 --detach") },
+			mend:  func(s *scene) { s.Restart(2) }},
 		{name: "a vote is needed", options: chainmailtest.Options{Members: 3, Replicas: 5, Config: threeVoters},
 			who: "m1", why: "member m2 was removed, and cannot give up its vote", help: "cluster change apply --remove m1",
 			begin:  func(s *scene) { s.Add(2); s.kill(1); s.down(1); s.remove(2); s.ended() },
@@ -328,7 +330,7 @@ func (x *stuck) test(t *testing.T) {
 	case x.mend != nil:
 		x.mend(s)
 	case strings.Contains(x.help, "apply"):
-		s.do(x.help + " --yes --detach")
+		s.do(x.help + " --yes --detach --accept replicas,voters")
 	default:
 		s.do(x.help)
 	}
