@@ -11,6 +11,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/member"
 	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
@@ -26,13 +27,13 @@ const (
 // requestLeave follows the departure that "cluster leave" has submitted, unless it does so already. It
 // has no timeout, and ends at the latest when the node is closed. If the change is aborted, the member
 // keeps serving.
-func (a *agent) requestLeave() {
+func (a *agent) requestLeave(version uint64) {
 	if a.isLeaving.Swap(true) {
 		return
 	}
 	a.log.Info("leaving the cluster", "member", a.node.ID())
 	go func() {
-		err := a.node.Leave(context.Background())
+		err := member.Of(a.node).FollowLeave(context.Background(), version)
 		if err == nil || a.node.Err() != nil || errors.Is(err, rpc.ErrClosed) {
 			return // run reports the member's end
 		}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -18,8 +19,10 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/member"
 	"chainmail/internal/pki"
 	"chainmail/internal/pki/certs"
 	"chainmail/internal/test/testenv"
@@ -78,7 +81,7 @@ func TestLeaveWithTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	l = withTLS(t, l, files("member", "b2"))
-	s := api.NewServer(b, api.Options{Cluster: "prod", Leave: func() { go b.Leave(ctx) }})
+	s := api.NewServer(b, api.Options{Cluster: "prod", Leave: func(uint64) { go b.Leave(ctx) }})
 	h := &http.Server{Handler: s}
 	go h.Serve(l)
 	t.Cleanup(func() { s.Close(); h.Close() })
@@ -238,7 +241,7 @@ func TestLeaveIsSubmittedWithinItsRequest(t *testing.T) {
 		s.kill(2)
 		s.down(2)
 		leaves := 0
-		server := api.NewServer(s.Node(0), api.Options{Leave: func() { leaves++ }})
+		server := api.NewServer(s.Node(0), api.Options{Leave: func(uint64) { leaves++ }})
 		defer server.Close()
 		post := func(query string) *httptest.ResponseRecorder {
 			w := httptest.NewRecorder()
@@ -275,7 +278,7 @@ func (m rivalledLeave) RoundTrip(r *http.Request) (*http.Response, error) {
 // The command says why it has failed, and leaves nothing pending.
 func TestLeaveBehindAnotherChange(t *testing.T) {
 	inScene(t, 4, func(t *testing.T, s *scene) {
-		server := api.NewServer(s.Node(0), api.Options{Leave: func() { t.Error("got a departure after the command has failed") }})
+		server := api.NewServer(s.Node(0), api.Options{Leave: func(uint64) { t.Error("got a departure after the command has failed") }})
 		defer server.Close()
 		expect := func(rival func(), wantCode int, want string) {
 			t.Helper()
@@ -308,4 +311,22 @@ func TestProgressOfADeparture(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
+}
+
+// An operator may abort a departure before the agent has begun to follow it.
+func TestFollowingAnAbortedLeaveSubmitsNothing(t *testing.T) {
+	inScene(t, 4, func(t *testing.T, s *scene) {
+		s.fill(256 << 10)
+		s.do("cluster limits --rate 1")
+		ch, err := s.Node(3).Coordinator().Submit(t.Context(), admin.ChangeRequest{Remove: []string{"m3"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.do("cluster change abort --yes")
+		ctx, done := context.WithTimeout(t.Context(), time.Minute)
+		defer done()
+		if err := member.Of(s.Node(3)).FollowLeave(ctx, ch.Started); !errors.Is(err, chainmail.ErrAborted) {
+			t.Errorf("got %v, want %v", err, chainmail.ErrAborted)
+		}
+	})
 }

@@ -32,7 +32,7 @@ func (s *selfChanges) JoinRing(ctx context.Context, q admin.ChangeRequest) error
 	isRequested := func(m membership.Member) bool {
 		return m.Cause == membership.CauseDown || m.Cause == membership.NoCause && m.State != membership.Standby
 	}
-	err := s.request(ctx, q, isRequested, func(_ *membership.Placement, m membership.Member) (bool, error) {
+	err := s.request(ctx, q, 0, isRequested, func(_ *membership.Placement, m membership.Member) (bool, error) {
 		return m.State == membership.Active && isRequested(m), nil
 	})
 	if err == nil {
@@ -46,6 +46,16 @@ func (s *selfChanges) JoinRing(ctx context.Context, q admin.ChangeRequest) error
 
 // Leave takes this member out of the cluster. q has the options of the change. See Node.Leave.
 func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
+	return s.leave(ctx, q, 0)
+}
+
+// FollowLeave is like Leave, for a request that the placement of the given version has. It submits nothing,
+// because an operator may have aborted that request already.
+func (s *selfChanges) FollowLeave(ctx context.Context, version uint64) error {
+	return s.leave(ctx, admin.ChangeRequest{}, version)
+}
+
+func (s *selfChanges) leave(ctx context.Context, q admin.ChangeRequest, requestedAt uint64) error {
 	// A closed member skips this check, so that request reports why it has ended.
 	if s.ctx.Err() == nil && !s.Coordinator.Joined() {
 		return fmt.Errorf("leave as member %s: %w; stop it instead", s.ID, ErrNoCluster)
@@ -58,7 +68,7 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 		// its own request.
 		return isLeaving || m.Cause == membership.CauseShutdown && q.UntilRestart
 	}
-	err := s.request(ctx, q, isRequested, func(p *membership.Placement, m membership.Member) (bool, error) {
+	err := s.request(ctx, q, requestedAt, isRequested, func(p *membership.Placement, m membership.Member) (bool, error) {
 		if len(p.Target) == 1 && membership.In(p.Target, s.ID) {
 			// The last member cannot leave. Members that are shutting down still need it to take their
 			// copies and votes, so wait for them before the caller stops it.
@@ -97,13 +107,13 @@ func (s *selfChanges) awaitShutdowns(ctx context.Context) {
 
 // request submits q, unless isRequested shows that this member's record already reflects it. It then
 // waits until isDone returns true or an error. It returns coordinator.ErrAborted if the request is
-// undone, and ErrRemoved when this process is no longer a member.
-func (s *selfChanges) request(ctx context.Context, q admin.ChangeRequest, isRequested func(membership.Member) bool,
+// undone, and ErrRemoved when this process is no longer a member. requestedAt is a version at which the
+// log had the request, or 0 if none is known.
+func (s *selfChanges) request(ctx context.Context, q admin.ChangeRequest, requestedAt uint64, isRequested func(membership.Member) bool,
 	isDone func(*membership.Placement, membership.Member) (bool, error)) error {
 	q.By = s.ID
 	q.Key = coordinator.NewKey()
-	requestedAt := uint64(0) // a version at which the log had the request
-	obstacle := ""           // why the last attempt to submit it has to be repeated
+	obstacle := "" // why the last attempt to submit it has to be repeated
 	for {
 		if err := s.whyEnded(); err != nil {
 			return err

@@ -331,29 +331,31 @@ func (h *clusterHandlers) leave(ctx context.Context, r *http.Request, _ NoBody) 
 		return Leaving{}, fmt.Errorf("leave as member %s: %w; stop it instead", id, chainmail.ErrLastMember)
 	}
 	accept := strings.FieldsFunc(r.URL.Query().Get("accept"), func(c rune) bool { return c == ',' })
-	if err := h.submitLeave(ctx, accept); err != nil {
+	version, err := h.submitLeave(ctx, accept)
+	if err != nil {
 		return Leaving{}, fmt.Errorf("leave as member %s: %w", id, err)
 	}
-	h.opt.Leave()
+	h.opt.Leave(version)
 	return Leaving{id}, nil
 }
 
 // submitLeave submits the removal of this member, unless the Raft log has it already. It waits for a
-// running change only until ctx ends, so that a member never leaves long after it was asked to.
-func (h *clusterHandlers) submitLeave(ctx context.Context, accept []string) error {
+// running change only until ctx ends, so that a member never leaves long after it was asked to. It returns
+// a placement version that has the request.
+func (h *clusterHandlers) submitLeave(ctx context.Context, accept []string) (version uint64, _ error) {
 	id := h.node.ID()
 	q := admin.ChangeRequest{Remove: []string{id}, Accept: accept, By: id, Why: "leave"}
 	for {
 		p := h.coord.Placement()
 		if m, _ := p.Member(id); m.Cause == membership.CauseRequested && m.State != membership.Active {
-			return nil
+			return p.Version, nil
 		}
-		_, err := h.coord.Submit(ctx, q)
+		ch, err := h.coord.Submit(ctx, q)
 		if r, ok := errors.AsType[*coordinator.Refusal](err); !ok || r.Code != membership.CodeRunning {
-			return err
+			return ch.Started, err
 		}
 		if h.coord.Await(ctx, func(now *membership.Placement) bool { return now.Revision > p.Revision }) != nil {
-			return err
+			return 0, err
 		}
 	}
 }

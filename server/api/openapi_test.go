@@ -262,7 +262,7 @@ func lookUp(whole any, ref string) any {
 
 // What the member answers has the form that the document describes.
 func TestAnswersFitTheDocument(t *testing.T) {
-	s := NewServer(ownTypes(t), Options{Leave: func() {}})
+	s := NewServer(ownTypes(t), Options{Leave: func(uint64) {}})
 	d := documentOf(t, s)
 	for _, x := range []struct {
 		verb, path, sent, body string

@@ -26,8 +26,9 @@ type Options struct {
 	// If it is "", certificates grant nothing, and without Grants all callers have all rights.
 	Cluster string
 	Metrics prometheus.Gatherer // served at /metrics; may be nil
-	Leave   func()              // called once the removal of this member is submitted, maybe more than once
-	Hosts   []string            // accepted Host headers besides loopback names, normalized by HostName
+	// Leave is called once the removal of this member is in the placement of a version, maybe more than once.
+	Leave func(version uint64)
+	Hosts []string // accepted Host headers besides loopback names, normalized by HostName
 	// Certificate returns the member's certificate, whose names are accepted in addition to Hosts.
 	// It is nil without TLS.
 	Certificate func() (*tls.Certificate, error)

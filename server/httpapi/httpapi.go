@@ -64,9 +64,10 @@ type Options struct {
 	// Origins are the origins that may make cross-origin (CORS) requests to the API, for example
 	// https://shop.example. Same-origin requests are always allowed.
 	Origins []string
-	// Leave is called when `cluster leave` has submitted the removal of this member. It should start
-	// Node.Leave or wait for Node.Done in the background, and return immediately. It may be called
-	// more than once. If Leave is nil, the request is refused.
+	// Leave is called when `cluster leave` has submitted the removal of this member. It should wait for
+	// Node.Done in the background, and return immediately. Node.Leave would submit the removal again
+	// if an operator has aborted it. Leave may be called more than once.
+	// If Leave is nil, the request is refused.
 	Leave func()
 }
 
@@ -83,7 +84,10 @@ func New(node *chainmail.Node, o Options) *Handler {
 	allow := func(r *http.Request) api.Right { return rights[o.Allow(r)] }
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(metrics.Collector(node))
-	in := api.Options{Allow: allow, Leave: o.Leave, Metrics: registry}
+	in := api.Options{Allow: allow, Metrics: registry}
+	if o.Leave != nil {
+		in.Leave = func(uint64) { o.Leave() }
+	}
 	for _, h := range o.Hosts {
 		if h == "" || strings.ContainsAny(h, "/*@ ") {
 			panic(fmt.Sprintf("httpapi: Options.Hosts has %q; write a host name, such as shop.example", h))
