@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,7 +19,6 @@ import (
 	"chainmail/internal/member"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
-	"chainmail/rpc"
 )
 
 // snapshotSeries saves snapshots through member 0, each based on the previous one.
@@ -200,18 +200,18 @@ func TestPreImageOfCollectedKey(t *testing.T) {
 func TestSnapshotOfLargeStates(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
-		c := chainmailtest.New(t, chainmailtest.Options{})
-		ctx, values := t.Context(), kv.New(c)
-		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{"kv"}}
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{notes, couriers}})
+		ctx := t.Context()
+		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{notes.Name()}}
 		var keys []snapshot.Key
 		for i := range 2500 {
-			keys = append(keys, snapshot.Key{Type: "kv", Key: fmt.Sprint(i)})
+			keys = append(keys, snapshot.Key{Type: notes.Name(), Key: fmt.Sprint(i)})
 		}
 		slices.SortFunc(keys, snapshot.Compare)
 		sizes := slices.Concat(slices.Repeat([]int{200 << 10}, 50), slices.Repeat([]int{1 << 20}, 10),
 			make([]int, len(keys)))
 		for i, k := range keys {
-			must(values.Put(ctx, k.Key, make([]byte, sizes[i])))
+			must(writeNote.Ask(ctx, c, k.Key, strings.Repeat("x", sizes[i]+1)))
 		}
 		s.check("full", len(keys))
 		s.check("nothing", 10)
@@ -219,7 +219,11 @@ func TestSnapshotOfLargeStates(t *testing.T) {
 		id := must(c.Any().Admin().BeginSnapshot(ctx))
 		c.Settle()
 		for _, k := range keys[50:60] {
-			must(values.Delete(ctx, k.Key, rpc.WithIdempotencyKey("delete")))
+			must(sendNote.Ask(ctx, c, "c", note{Key: k.Key, Text: "short"})) // a message needs a pre-image
+		}
+		time.Sleep(time.Minute)
+		if reflect.DeepEqual(s.listed(), before) {
+			t.Fatal("the messages have changed nothing")
 		}
 		if got, _ := s.save("pre-images", id); !reflect.DeepEqual(got, before) {
 			t.Errorf("got %d keys that differ from the %d at the beginning", len(got), len(before))
