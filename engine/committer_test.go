@@ -33,6 +33,14 @@ func (s *slowSync) record(event string, puts int) {
 	s.events = append(s.events, fmt.Sprint(event, " ", puts))
 }
 
+func (s *slowSync) takeEvents() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	events := s.events
+	s.events = nil
+	return events
+}
+
 func (s *slowSync) Begin(_ context.Context, puts []protocol.Put, _ *protocol.Placement) (func() error, error) {
 	n := len(puts)
 	if n == 0 { // the first placement
@@ -74,7 +82,7 @@ func TestBatchesOverlapInOrder(t *testing.T) {
 				}
 			})
 			time.Sleep(10 * syncTime) // the cores have stored their marks
-			s.events = nil
+			s.takeEvents()
 			for _, puts := range x.batches {
 				var d durable
 				d.add(&core.Persist{Puts: slices.Repeat([]protocol.Put{{}}, puts)})
@@ -83,7 +91,7 @@ func TestBatchesOverlapInOrder(t *testing.T) {
 				synctest.Wait()
 			}
 			time.Sleep(10 * syncTime)
-			if got := fmt.Sprint(s.events); got != x.want {
+			if got := fmt.Sprint(s.takeEvents()); got != x.want {
 				t.Errorf("%s: got %s, want %s", x.name, got, x.want)
 			}
 		})
