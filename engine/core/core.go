@@ -37,7 +37,7 @@ func NewShards(cfg Config, shards int, now protocol.Time, storage protocol.Stora
 	cfg.PurgeAfter = cmp.Or(cfg.PurgeAfter, purgeAfter)
 	cfg.SweepEvery = cmp.Or(cfg.SweepEvery, sweepEvery)
 	cores := make([]*Core, shards)
-	common := &total{Budget: cmp.Or(cfg.Budget, new(budget.Budget))}
+	common := newTotal(cmp.Or(cfg.Budget, new(budget.Budget)))
 	for i := range cores {
 		e := newEnv(cfg, now, portion{shard: i, shards: shards, total: common})
 		cores[i] = newCore(e, newCopies(e, storage, saved.Uptime))

@@ -43,7 +43,7 @@ func (c *copies) await(m *protocol.Message, k protocol.Key) *slot {
 		c.cache.hits++
 		return c.cache.retain(s)
 	}
-	if c.env.cfg.Durable && !tryHold(m, &c.env.total.loading, &c.env.total.ColdWrites) {
+	if c.env.cfg.Durable && !c.env.total.loading.tryAcquire(m) {
 		return nil
 	}
 	s := c.cache.use(k)
@@ -68,7 +68,7 @@ func (c *Core) loaded(in *Loaded) {
 	c.env.total.loads.Add(-1)
 	hits := c.copies.cache.hits
 	for i := range requests {
-		endHold(&requests[i], &c.env.total.loading, &c.env.total.ColdWrites)
+		c.env.total.loading.release(&requests[i])
 		c.receive(&requests[i])
 	}
 	c.copies.cache.hits = hits // these requests were misses

@@ -25,7 +25,7 @@ func (p *parked) release() {
 	rest := p.ready // these arrived after the parked messages, so they stay behind them
 	p.ready = queue[protocol.Message]{}
 	for _, m := range p.messages {
-		endHold(&m, &p.env.total.parked, &p.env.total.Parked)
+		p.env.total.parked.release(&m)
 		p.ready.push(m)
 	}
 	for rest.len() > 0 {
@@ -44,7 +44,7 @@ const maxParked = 8192
 func (p *parked) add(m protocol.Message) {
 	b, ask := m.Body.(*protocol.Ask)
 	switch {
-	case tryHold(&m, &p.env.total.parked, &p.env.total.Parked):
+	case p.env.total.parked.tryAcquire(&m):
 		p.messages = append(p.messages, p.withArrivalTime(m))
 		if ask {
 			p.watch(b.Deadline)
@@ -90,7 +90,7 @@ func (p *parked) expire() {
 			return false
 		}
 		left--
-		endHold(&m, &p.env.total.parked, &p.env.total.Parked)
+		p.env.total.parked.release(&m)
 		why := fmt.Sprintf("member %s does not have placement %d yet", p.env.cfg.Self, m.Version)
 		p.cluster.refuse(m.From, b.ID, protocol.CodeUnavailable, why)
 		return true

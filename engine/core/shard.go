@@ -72,11 +72,15 @@ func MarkOf(k protocol.Key, shard int) protocol.Key {
 type total struct {
 	*budget.Budget
 	messages       atomic.Int64 // in the mailboxes
-	parked         semaphore    // messages that wait for a newer placement
-	loading        semaphore    // messages that wait for a Load
+	parked         waitLimit    // messages that wait for a newer placement
+	loading        waitLimit    // messages that wait for a Load
 	loads          atomic.Int64 // Loads that have not been answered
 	relays         semaphore    // forwarded messages
 	received, sent surplus      // unused credit of the transfer rate limit
+}
+
+func newTotal(b *budget.Budget) *total {
+	return &total{Budget: b, parked: waitLimit{memory: &b.Parked}, loading: waitLimit{memory: &b.ColdWrites}}
 }
 
 // semaphore is a non-blocking counting semaphore that the shards of a member share.
@@ -111,23 +115,28 @@ func (t *total) add(messages, bytes int) {
 	t.Mailboxes.Charge(bytes)
 }
 
-// tryHold reserves a permit, and memory of an account, for a request that has to wait. It has left the inbox, whose
-// accounts no longer count it.
-func tryHold(m *protocol.Message, permits *semaphore, memory *budget.Account) bool {
-	if !permits.tryAcquire(maxParked) {
+// waitLimit limits the requests that wait for one kind of event, by number and by bytes. They have
+// left the inbox, whose accounts no longer count them.
+type waitLimit struct {
+	permits semaphore
+	memory  *budget.Account
+}
+
+// tryAcquire reports whether m may wait. If so, the caller must release it afterwards.
+func (w *waitLimit) tryAcquire(m *protocol.Message) bool {
+	if !w.permits.tryAcquire(maxParked) {
 		return false
 	}
-	if n := dataBytes(m); n > 0 && !memory.Reserve(n, 0) {
-		permits.release(1)
+	if n := dataBytes(m); n > 0 && !w.memory.Reserve(n, 0) {
+		w.permits.release(1)
 		return false
 	}
 	return true
 }
 
-// endHold gives back what tryHold has reserved.
-func endHold(m *protocol.Message, permits *semaphore, memory *budget.Account) {
-	permits.release(1)
-	memory.Release(dataBytes(m))
+func (w *waitLimit) release(m *protocol.Message) {
+	w.permits.release(1)
+	w.memory.Release(dataBytes(m))
 }
 
 func dataBytes(m *protocol.Message) int {

@@ -58,7 +58,7 @@ func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 				c.Step(now, &Tick{}, nil)
 			}
 		}
-		if a, b := cores[0].env.total.parked.taken.Load(), cores[0].env.total.relays.taken.Load(); a != 0 || b != 0 {
+		if a, b := cores[0].env.total.parked.permits.taken.Load(), cores[0].env.total.relays.taken.Load(); a != 0 || b != 0 {
 			t.Errorf("%d and %d permits are still taken", a, b)
 		}
 	}
@@ -162,7 +162,7 @@ func TestWaitingRequestsStayInTheBudget(t *testing.T) {
 	check("while the copy is loaded", 0, bytes)
 	a.Step(30*ms, &Loaded{Copy: protocol.StoredCopy{Key: key}}, nil)
 	check("at the end", 0, 0)
-	if parked, loading := total.parked.taken.Load(), total.loading.taken.Load(); parked != 0 || loading != 0 {
+	if parked, loading := total.parked.permits.taken.Load(), total.loading.permits.taken.Load(); parked != 0 || loading != 0 {
 		t.Errorf("got %d and %d permits that are still taken", parked, loading)
 	}
 }

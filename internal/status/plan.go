@@ -13,6 +13,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/store"
 	"chainmail/internal/peer"
+	"chainmail/internal/rings"
 	"chainmail/internal/syncx"
 	"chainmail/ring"
 )
@@ -115,7 +116,7 @@ func (r *Reporter) localCounts(context.Context, peer.None) (all []typeCount, _ e
 // which fraction of a type's keys each member holds. So the total is the sum of the reported
 // counts, divided by the sum of the fractions of the members that reported.
 func totals(p *membership.Placement, counts map[string]map[string]store.TypeCount) ([]admin.TypeTotal, error) {
-	r, err := ring.New(p.Ring, p.Base)
+	r, err := rings.Get(p.Ring, p.Base)
 	if err != nil {
 		return nil, err
 	}

@@ -64,11 +64,9 @@ type Options struct {
 	// Origins are the origins that may make cross-origin (CORS) requests to the API, for example
 	// https://shop.example. Same-origin requests are always allowed.
 	Origins []string
-	// Leave is called when `cluster leave` has submitted the removal of this member. It should wait for
-	// Node.Done in the background, and return immediately. Node.Leave would submit the removal again
-	// if an operator has aborted it. Leave may be called more than once.
-	// If Leave is nil, the request is refused.
-	Leave func()
+	// AllowLeave lets `cluster leave` remove this member. Set it if the program stops when Node.Done
+	// is closed. By default, the request is refused.
+	AllowLeave bool
 }
 
 // Handler serves the API. It is safe for concurrent use.
@@ -85,8 +83,8 @@ func New(node *chainmail.Node, o Options) *Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(metrics.Collector(node))
 	in := api.Options{Allow: allow, Metrics: registry}
-	if o.Leave != nil {
-		in.Leave = func(uint64) { o.Leave() }
+	if o.AllowLeave {
+		in.Leave = func(uint64) {} // the member follows the Raft log by itself
 	}
 	for _, h := range o.Hosts {
 		if h == "" || strings.ContainsAny(h, "/*@ ") {

@@ -177,9 +177,8 @@ func send(t *testing.T, h http.Handler, verb, path, role, body string) (*httptes
 // The handler answers to the names of the application's server, and to its own pages.
 func TestHostsAndOrigins(t *testing.T) {
 	_, n := shop(t, "/chainmail")
-	left := 0
 	h := httpapi.New(n, httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Operate },
-		Hosts: []string{"Shop.example:443"}, Origins: []string{"https://Shop.example"}, Leave: func() { left++ }})
+		Hosts: []string{"Shop.example:443"}, Origins: []string{"https://Shop.example"}, AllowLeave: true})
 	defer h.Close()
 	for _, x := range []struct {
 		host, origin string
@@ -200,8 +199,8 @@ func TestHostsAndOrigins(t *testing.T) {
 			t.Errorf("host %s, origin %q: %d, %s", x.host, x.origin, w.Code, w.Body)
 		}
 	}
-	if got, answer := send(t, h, "POST", "/v1/leave", "", ""); got.Code != 409 || left != 0 {
-		t.Errorf("the last member leaves: %d, %s, %d calls", got.Code, answer, left)
+	if got, answer := send(t, h, "POST", "/v1/leave", "", ""); got.Code != 409 || !strings.Contains(answer, "last-member") {
+		t.Errorf("the last member leaves: %d, %s", got.Code, answer)
 	}
 }
 

@@ -128,11 +128,13 @@ func (c slowCluster) apply(command membership.Command) {
 	}
 }
 
-// checkStable checks that members send only the messages of calls, once the last move is 5 s old.
+// checkStable checks that members send only the messages of calls, once the last move has ended.
 func (c slowCluster) checkStable(name string) {
 	c.run(time.Second) // a restarted member has to register
 	c.await(name, c.isSettled)
-	c.run(5 * time.Second)
+	// An Offer may still be in flight, although its copies need it no more. It, its answer and the
+	// last LossCheck each wait in a backlog, and the Offer also waits for a disk.
+	c.run(3*c.s.o.Net.Backlog + time.Second)
 	c.s.work = newWork()
 	c.run(4 * time.Second)
 	c.countCalls(name)
