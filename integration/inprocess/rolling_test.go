@@ -206,5 +206,32 @@ func TestRollingMovesNoKeyTwice(t *testing.T) {
 	}
 }
 
+// A restarted member yields its keys when it hears that a peer has not reached it yet. If it took them
+// back before it has heard from all peers, they would move twice.
+func TestRestartedMemberHearsAllPeersBeforeItServes(t *testing.T) {
+	inBubble(t, chainmailtest.Options{Members: 5, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {
+		const restarted, delay = 4, 300 * time.Millisecond
+		c.Stop(restarted)
+		c.Settle()
+		slow := 0
+		if coordinator.Of(c.Node(slow)).IsLeader() { // a slow leader would delay the member in any case
+			slow++
+		}
+		c.Delay(slow, restarted, delay)
+		began := time.Now()
+		c.Restart(restarted)
+		isServing := func(p *membership.Placement) bool {
+			m, _ := p.Member(c.Node(restarted).ID())
+			return m.Phase == membership.Serving
+		}
+		if err := coordinator.Of(c.Node(slow)).Await(t.Context(), isServing); err != nil {
+			t.Fatal(err)
+		}
+		if got := time.Since(began); got < delay {
+			t.Errorf("the member serves after %s of virtual time, but m%d is heard only after %s", got, slow, delay)
+		}
+	})
+}
+
 // touchedState is a state that each call changes.
 type touchedState struct{ Calls int }

@@ -325,10 +325,14 @@ func TestStartedMemberYieldsBeforeItTakesItselfForCutOff(t *testing.T) {
 	hear()
 	g.of["b"].OnHeartbeat(g.now, "a", g.of["a"].Report(revision))
 	g.want(t, "{[] [a]}", "a", "b")
+	awaitedAtFirst := g.of["a"].AwaitsPeers()
 	g.now = g.now.Add(time.Second)
 	g.of["a"].Tick(g.now)
 	hear()
 	g.want(t, "{[[a b] [a c]] []}", "a")
+	if awaits := g.of["a"].AwaitsPeers(); !awaitedAtFirst || awaits {
+		t.Errorf("got AwaitsPeers %t at first and %t after the timeout, want true and false", awaitedAtFirst, awaits)
+	}
 }
 
 func TestFirstJoinerThatCannotDialLeavesTheClaimConfirmed(t *testing.T) {

@@ -54,6 +54,12 @@ func (d *Detector) awaitsDials() bool {
 	return slices.ContainsFunc(d.peers, func(p *peer) bool { return !p.lost && slices.Contains(p.report.Unreachable, d.cfg.Self) })
 }
 
+// AwaitsPeers reports whether this process may still yield its keys only because it has just started: a peer
+// has neither answered nor timed out, or has not reached this process yet.
+func (d *Detector) AwaitsPeers() bool {
+	return slices.ContainsFunc(d.peers, (*peer).isUnknown) || d.awaitsDials()
+}
+
 // observed returns the part of this member's heartbeat report that it observes directly, such as
 // which peers it cannot reach.
 func (d *Detector) observed() Report {

@@ -22,6 +22,7 @@ import (
 type lifecycle struct {
 	*clusterView
 	sender    *sender
+	peers     *reachability
 	process   membership.Process        // only run uses it after Start
 	answer    coordinator.VerdictAnswer // the last result of askOthers; only run uses it
 	nonces    atomic.Pointer[[]uint64]  // written to the store since this start, oldest first; never nil
@@ -30,8 +31,8 @@ type lifecycle struct {
 	refusal   atomic.Pointer[error]     // why the registration of this start is refused, or nil
 }
 
-func newLifecycle(k *clusterView, s *sender) *lifecycle {
-	l := &lifecycle{clusterView: k, sender: s,
+func newLifecycle(k *clusterView, s *sender, peers *reachability) *lifecycle {
+	l := &lifecycle{clusterView: k, sender: s, peers: peers,
 		nonceLock: make(chan struct{}, 1), newNonce: make(chan struct{}, 1),
 		process: membership.Process{ID: k.ID, Incarnation: k.Incarnation, Start: k.StartNumber(), Starts: k.Starts}}
 	l.nonces.Store(new([]uint64))
@@ -133,9 +134,10 @@ func (l *lifecycle) act() membership.Verdict {
 	switch {
 	case !l.isSelf(m) || !isUpToDate:
 		return l.register(ctx)
-	case m.Phase == membership.Starting && !l.Caller.Draining():
+	case m.Phase == membership.Starting && !l.Caller.Draining() && !l.peers.awaitsPeers(p):
 		// It has a placement that lists it, so it can answer calls and may own its keys again. A member
-		// that is closing refuses new calls, so it must not get its keys back.
+		// that is closing refuses new calls, so it must not get its keys back. One that awaits its peers
+		// could yield them once more, and each would be activated twice on another member.
 		err = l.Coordinator.SetPhase(ctx, l.Incarnation, l.StartNumber(), membership.Serving)
 	case mayLeave && l.isDrained(ctx, p):
 		err = l.Coordinator.ReportDrained(ctx, l.Incarnation, p.Version)

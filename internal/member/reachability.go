@@ -313,6 +313,16 @@ func (r *reachability) FullDisks() []string {
 	return r.links.Full // no copy needed: the slice is never modified
 }
 
+// awaitsPeers is detector.Detector.AwaitsPeers, for the members of p.
+func (r *reachability) awaitsPeers(p *membership.Placement) bool {
+	if r.revision.Load() < p.Revision { // the detector may not watch them yet
+		return true
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.d.AwaitsPeers()
+}
+
 // UnconfirmedBy returns the reachable members that may still send this member's keys to another
 // replica, because this member has just started or returned.
 func (r *reachability) UnconfirmedBy() []string {

@@ -67,7 +67,7 @@ type Self struct {
 func New(c Config, tc transport.Config) (*Self, error) {
 	k := newClusterView(&env{Config: c, opened: make(chan struct{}), done: make(chan struct{})})
 	s := &Self{clusterView: k, reachability: newReachability(k), sender: &sender{clusterView: k}}
-	s.lifecycle = newLifecycle(k, s.sender)
+	s.lifecycle = newLifecycle(k, s.sender, s.reachability)
 	s.handler = &handler{s.sender}
 	s.clients = &clients{clusterView: k, sender: s.sender}
 	s.supervisor = &supervisor{clusterView: k, lifecycle: s.lifecycle, reachability: s.reachability, failed: make(chan struct{})}
