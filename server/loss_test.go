@@ -21,7 +21,8 @@ func TestWaitingKeyNamesTheNextStep(t *testing.T) {
 		s.down(1)
 		s.down(2)
 		s.expect("kv get k", exitUnhealthy, "start or reconnect m1, m2", "cluster operator declare-lost m1 m2")
-		s.expect("status", exitUnhealthy, "m1 and m2 are down", `calls fail, for example those to kv "k"`)
+		s.expect("status", exitUnhealthy, "m1 and m2 are down", "permanently: cluster operator declare-lost m1 m2",
+			`calls fail, for example those to kv "k"`)
 		if plan := s.do("cluster operator declare-lost m1 m2 --plan"); strings.Contains(plan, "all others") {
 			t.Errorf("got a plan with a type that has no keys:\n%s", plan)
 		}

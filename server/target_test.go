@@ -154,7 +154,7 @@ func TestStatusShowsAwayAndHeldBackMembers(t *testing.T) {
 		overview := httptest.NewRecorder()
 		api.NewServer(s.Node(0), api.Options{}).ServeHTTP(overview,
 			httptest.NewRequest("GET", "http://localhost/v1/overview", nil))
-		if want := "The automatic removal of m2 is held back"; !strings.Contains(overview.Body.String(), want) {
+		if want := "The removal of m2 is held back"; !strings.Contains(overview.Body.String(), want) {
 			t.Errorf("got the overview %s, want %q in it", overview.Body, want)
 		}
 		s.expect("events", exitOK, "m3 is leaving (down)", "is held back")

@@ -240,7 +240,7 @@ func (h HeldBack) String() string {
 	case h.Check == "":
 		return ""
 	case len(h.Remove) > 0:
-		return "the automatic removal of " + strings.Join(h.Remove, ", ") + " is held back: " + h.Why
+		return "the removal of " + strings.Join(h.Remove, ", ") + " is held back: " + h.Why
 	}
 	return "the return of " + strings.Join(h.Add, ", ") + " to the ring is held back: " + h.Why
 }

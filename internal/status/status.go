@@ -142,7 +142,7 @@ func (r *Reporter) membersOf(ctx context.Context, p *membership.Placement) []adm
 			// Raft may still list a member that has lost its Raft log, but that member cannot vote.
 			if x.ID == m.ID && !s.Wiped {
 				s.Role = map[bool]string{true: "voter", false: "non-voter"}[x.Voter]
-				s.Leader = x.Leader
+				s.Leader = x.Leader && s.Reachable // Raft names a dead leader until its next election
 			}
 		}
 		members[i] = s

@@ -261,6 +261,12 @@ func UnavailableReplicas(p *membership.Placement) (ids []string) {
 	return ids
 }
 
+// IsAnyNeededForQuorum reports whether some keys of p lack a majority of their replicas until one of the given
+// members is back.
+func IsAnyNeededForQuorum(p *membership.Placement, ids []string) bool {
+	return slices.ContainsFunc(ids, (&view{p: p}).isNeededForQuorum)
+}
+
 // isNeededForQuorum reports whether a member holds keys whose available replicas are no majority.
 func (v *view) isNeededForQuorum(id string) bool {
 	if v.withoutQuorum == nil {

@@ -113,7 +113,10 @@ func (l *problemList) addMembers(f facts) {
 	}
 	if down := without(f.Down, slices.Concat(lost, f.StoreMissing)); len(down) > 0 {
 		next := startAgain(down)
-		if len(without(down, f.HeldBack.Remove)) == len(down) { // an operator's removal would fail the same check
+		switch {
+		case status.IsAnyNeededForQuorum(f.placement, down): // their removal would be refused
+			next += "; " + f.declareLostHint()
+		case len(without(down, f.HeldBack.Remove)) == len(down): // else an operator's removal would fail the same check
 			next += ", or: cluster change apply --remove " + strings.Join(down, ",")
 		}
 		l.add(levelBad, subjectOf(down)+" down", next)
