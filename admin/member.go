@@ -132,7 +132,7 @@ const (
 	// Serving members own their keys.
 	Serving Phase = iota
 	// Starting members were already on the ring and have just restarted. Other replicas own their
-	// keys until the member sees its new start ID in the placement.
+	// keys until the member sees its new start ID in the placement, and has heard from its peers.
 	Starting
 	// Stopping members pass the ownership of their keys to the other replicas and then exit.
 	Stopping

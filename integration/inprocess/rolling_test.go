@@ -233,5 +233,32 @@ func TestRestartedMemberHearsAllPeersBeforeItServes(t *testing.T) {
 	})
 }
 
+// A member needs a leader to register. It becomes ready even if that leader dies while it waits for its peers.
+func TestRegisteredMemberNeedsNoLeader(t *testing.T) {
+	const voter, silent, restarted = 0, 3, 4
+	oneVoter := func(i int, c *chainmail.Config) { c.NonVoter = i != voter }
+	inBubble(t, chainmailtest.Options{Members: 1, Durable: true, Config: oneVoter}, func(t *testing.T, c *chainmailtest.Cluster) {
+		c.Add(4)
+		c.Stop(restarted)
+		c.Settle()
+		c.Pause(silent)
+		c.Restart(restarted)
+		n := c.Node(restarted)
+		isStarting := func(p *membership.Placement) bool {
+			m, _ := p.Member(n.ID())
+			return m.Phase == membership.Starting
+		}
+		if err := coordinator.Of(n).Await(t.Context(), isStarting); err != nil {
+			t.Fatal(err)
+		}
+		c.Kill(voter)
+		ctx, done := context.WithTimeout(t.Context(), time.Minute)
+		defer done()
+		if err := n.WaitReady(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // touchedState is a state that each call changes.
 type touchedState struct{ Calls int }

@@ -54,8 +54,8 @@ func (d *Detector) awaitsDials() bool {
 	return slices.ContainsFunc(d.peers, func(p *peer) bool { return !p.lost && slices.Contains(p.report.Unreachable, d.cfg.Self) })
 }
 
-// AwaitsPeers reports whether this process may still yield its keys only because it has just started: a peer
-// has neither answered nor timed out, or has not reached this process yet.
+// AwaitsPeers reports whether a peer has neither answered nor timed out, or has not reached this process
+// since its start. A report of such a peer can make this process yield its keys; see awaitsDials.
 func (d *Detector) AwaitsPeers() bool {
 	return slices.ContainsFunc(d.peers, (*peer).isUnknown) || d.awaitsDials()
 }

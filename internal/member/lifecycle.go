@@ -98,6 +98,9 @@ func (l *lifecycle) run() {
 			l.finish(verdict)
 			return
 		}
+		if m, _ := l.Placement().Member(l.ID); m.Phase == membership.Starting && l.peers.awaitsPeers(l.Placement()) {
+			rounds = 0 // no placement announces the end of that wait
+		}
 		select {
 		case <-w.C():
 			rounds = 0
@@ -136,8 +139,8 @@ func (l *lifecycle) act() membership.Verdict {
 		return l.register(ctx)
 	case m.Phase == membership.Starting && !l.Caller.Draining() && !l.peers.awaitsPeers(p):
 		// It has a placement that lists it, so it can answer calls and may own its keys again. A member
-		// that is closing refuses new calls, so it must not get its keys back. One that awaits its peers
-		// could yield them once more, and each would be activated twice on another member.
+		// that is closing refuses new calls, so it must not get its keys back. It first waits for
+		// its peers. Otherwise it might yield its keys again, and they would move twice.
 		err = l.Coordinator.SetPhase(ctx, l.Incarnation, l.StartNumber(), membership.Serving)
 	case mayLeave && l.isDrained(ctx, p):
 		err = l.Coordinator.ReportDrained(ctx, l.Incarnation, p.Version)

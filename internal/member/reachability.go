@@ -313,9 +313,9 @@ func (r *reachability) FullDisks() []string {
 	return r.links.Full // no copy needed: the slice is never modified
 }
 
-// awaitsPeers is detector.Detector.AwaitsPeers, for the members of p.
+// awaitsPeers reports whether the failure detector does not have p yet, or still waits for its members.
 func (r *reachability) awaitsPeers(p *membership.Placement) bool {
-	if r.revision.Load() < p.Revision { // the detector may not watch them yet
+	if r.revision.Load() < p.Revision {
 		return true
 	}
 	r.mu.Lock()

@@ -49,6 +49,8 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	stalled := c.supervisor.Hangs()
 	short := c.Caller.Overloaded(protocol.Key{}, "")
 	unconfirmed := c.reachability.UnconfirmedBy()
+	// Only a leader can end the phase Starting, so until then the others rightly keep this member's keys.
+	isOwner := len(unconfirmed) == 0 || isLeaderless && m.Phase == membership.Starting
 	return []admin.Check{
 		check("disk", stalled == "", stalled+" hangs: look at the disk"),
 		check("cluster", p.ClusterID != "", c.unknownText(c.Coordinator.Status().HasState, c.refusedText())),
@@ -57,7 +59,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 		check("quorum", c.reachesQuorum(p), "this member cannot reach a majority of the replicas of any key; see: cluster members"),
 		check("filled", err == nil && isFilled && len(p.Base) > 0, unfilledText(p)),
 		check("serving", isServing, fmt.Sprintf("the log lists this member as %s, down %t", m.Phase, m.Down)),
-		check("owner", len(unconfirmed) == 0,
+		check("owner", isOwner,
 			strings.Join(unconfirmed, ", ")+" may still send this member's keys to other replicas; wait a moment"),
 		check("memory", short == "", short),
 	}
