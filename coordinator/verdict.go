@@ -92,7 +92,8 @@ func (c *discovery) Verdict(ctx context.Context, x membership.Process) VerdictAn
 func (c *local) judge(ctx context.Context, q VerdictRequest) VerdictAnswer {
 	// A new leader has the newest placement only after it has applied an entry of its own term.
 	isCertain := c.IsLeader() && c.fsm.term.Load() == c.raft.CurrentTerm()
-	p := c.Placement()
+	// A member that has fetched the placement in which it has left must not refuse its successor.
+	p := c.fsm.newest.Load()
 	// Another cluster may use the same member IDs, and an objection can cost the process its
 	// store.
 	if q.ClusterID == "" || q.ClusterID != c.ClusterID() {
