@@ -1,6 +1,7 @@
 package server
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -32,5 +33,18 @@ func TestWaitingKeyNamesTheNextStep(t *testing.T) {
 		s.expect("status", exitUnhealthy, "Next:  cluster "+remove)
 		s.expect(remove+" --yes", exitOK)
 		s.expect("kv get k", exitOK)
+	})
+}
+
+func TestSnapshotWithoutLeaderWarns(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		threeVoters := func(i int, c *chainmail.Config) { c.NonVoter = i > 2 }
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 3, Replicas: 5, Config: threeVoters})}
+		s.Add(2)
+		s.expect("kv put k v", exitOK)
+		s.Kill(1, 2) // each key keeps a majority, but Raft does not
+		file := filepath.Join(t.TempDir(), "snapshot")
+		s.expect("snapshot save "+file, exitOK, uncoordinatedWarning)
+		s.expect("snapshot verify "+file, exitOK, uncoordinatedWarning, "kv")
 	})
 }

@@ -45,6 +45,17 @@
 //	sums, assignment, arcs      range digests of the local copies; the ranges and replica sets of a member
 //	request, ratelimit          requests in flight, and the limit on their bytes
 //
+// The other files have the types that the roles share, and parts of the roles:
+//
+//	io, query, snapshot, span, slowkeys, hot    inputs and effects; what callers can read from a Core
+//	shard, aggregator                           what the Cores of a member share
+//	reachability, typesets, quorum, space       who may own a key, and whose answers count
+//	load, scan                                  reading copies from the store
+//	activation, work, review, starts            an activation, and how it follows a new placement
+//	cancel, due, delivery                       canceled calls, wake-ups, and limits of durable messages
+//	list, queue, timers                         containers
+//	simulator                                   accessors for the simulator
+//
 // docs/internals/protocol.md and docs/internals/handoff.md specify the protocol. The caller must:
 //   - carry out effects in order
 //   - make the content of a Persist durable before any later Send or Report that is not Early

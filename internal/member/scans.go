@@ -122,7 +122,7 @@ func (e *env) answerPoll(ctx context.Context, q changesQuery) ([]byte, error) {
 }
 
 // maxClientLists is the maximum number of key listings that run at once for one client connection.
-// Each may take several megabytes.
+// Each may take several megabytes, so one client could otherwise fill the account that all listings share.
 const maxClientLists = 8
 
 // startScan serves a client's request to list or watch keys, on a goroutine of its own. It calls

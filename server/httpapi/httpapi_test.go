@@ -9,10 +9,13 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/api"
 	"chainmail/server/httpapi"
 )
@@ -260,4 +263,23 @@ func TestAllowSingleMethods(t *testing.T) {
 			t.Errorf("%s %s: %d, %s", x.verb, x.path, got.Code, answer)
 		}
 	}
+}
+
+// A member that may leave through the API ends without any call of its program.
+func TestAllowLeave(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		n := chainmailtest.New(t, chainmailtest.Options{Members: 4}).Node(3)
+		for _, isAllowed := range []bool{false, true} {
+			h := httpapi.New(n, httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Operate }, AllowLeave: isAllowed})
+			defer h.Close()
+			if got, answer := send(t, h, "POST", "/v1/leave", "", ""); (got.Code < 300) != isAllowed {
+				t.Fatalf("AllowLeave %t: got %d, %s", isAllowed, got.Code, answer)
+			}
+		}
+		select {
+		case <-n.Done():
+		case <-time.After(time.Minute):
+			t.Error("the member has not ended")
+		}
+	})
 }

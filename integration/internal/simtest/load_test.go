@@ -132,8 +132,8 @@ func (c slowCluster) apply(command membership.Command) {
 func (c slowCluster) checkStable(name string) {
 	c.run(time.Second) // a restarted member has to register
 	c.await(name, c.isSettled)
-	// An Offer may still be in flight, although its copies need it no more. It, its answer and the
-	// last LossCheck each wait in a backlog, and the Offer also waits for a disk.
+	// An obsolete Offer may still be in flight. Allow one backlog each for the Offer, its answer and
+	// the last LossCheck, and a second for the disk.
 	c.run(3*c.s.o.Net.Backlog + time.Second)
 	c.s.work = newWork()
 	c.run(4 * time.Second)
