@@ -119,7 +119,7 @@ func (c *checks) firstFailure(ctx context.Context) (name, why string) {
 
 // WaitReady waits until all checks of Ready are OK. See Node.WaitReady.
 func (c *checks) WaitReady(ctx context.Context) error {
-	for {
+	for failure := ""; ; {
 		if err := c.whyEnded(); err != nil {
 			return err
 		}
@@ -127,8 +127,11 @@ func (c *checks) WaitReady(ctx context.Context) error {
 		if name == "" {
 			return nil
 		}
+		if failure == "" || ctx.Err() == nil { // the end of ctx fails checks that would pass
+			failure = name + ": " + why
+		}
 		if !syncx.Sleep(ctx, pollInterval) {
-			return errors.Join(ctx.Err(), errors.New(name+": "+why))
+			return errors.Join(ctx.Err(), errors.New(failure))
 		}
 	}
 }
