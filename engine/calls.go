@@ -99,6 +99,7 @@ func (e *Engine) Start(q *protocol.Request, first time.Time, left time.Duration,
 	}
 	in.ID = id
 	if !w.in.offer(item{in: in, shards: 1 << shard}) {
+		// Answer through the table, because Engine.watch may have ended the call already.
 		w.calls.answer(id, e.full())
 		return nil, nil
 	}

@@ -256,6 +256,8 @@ func (c *committer) end() {
 func (c *committer) begin(w *write) (err error) {
 	var placement *protocol.Placement
 	for _, x := range w.memberWide {
+		// Each shard emits the placement, and only the first is saved. The messages of the other
+		// shards still wait for it, because writes finish in order.
 		if p, ok := x.(*core.Persist); ok && c.e.passes(p) {
 			placement = p.Placement
 		}
@@ -276,6 +278,8 @@ func (c *committer) finish(w *write) error {
 		c.writes.Add(1)
 		c.took.Add(int64(time.Since(w.began)))
 	}
+	// A batch without records may hold messages for those of the previous batch. That one is
+	// durable too, because finishWrites takes the batches in order.
 	for i := range w.messages {
 		c.sends.add(&w.messages[i])
 	}

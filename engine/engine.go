@@ -272,6 +272,7 @@ func (e *Engine) Deliver(ms []protocol.Message, more bool) (refused []protocol.M
 		}
 		return nil
 	}
+	// Transfer messages never share a frame (see wire.Together), so these are all ordinary inputs.
 	for _, w := range e.workers {
 		refused = append(refused, w.deliver(ms)...)
 	}
@@ -290,6 +291,7 @@ func (e *Engine) deliver(m protocol.Message, alone bool) (taken bool) {
 		e.refused.Add(1)
 		return false
 	}
+	// Only the loop runs transfers. If more messages follow, it also batches their answers.
 	if alone && !isBackground {
 		w.stepOrWake()
 	} else {
@@ -344,6 +346,7 @@ func (e *Engine) Do(ctx context.Context, shard int, f func(*core.Core)) error {
 	if taken.CompareAndSwap(false, true) {
 		return err
 	}
+	// f has begun. Wait for it, or it could write to the caller's variables after Do has returned.
 	return <-done
 }
 
@@ -446,6 +449,7 @@ func (w *worker) carryOut(x core.Effect) {
 	case *core.Note:
 		w.log.Debug(x.What, "key", x.Key.Hashed(), "peer", x.Peer, "error", x.Text)
 	case *core.Reply:
+		// A reply need not wait for the disk. The acknowledgements that it rests on already have.
 		w.calls.answer(x.ID, x.Result)
 	case *core.Persist:
 		w.durable.add(x)

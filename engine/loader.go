@@ -29,9 +29,11 @@ type loader struct {
 func (l *loader) start(e *Engine) {
 	l.notEmpty.L = &l.mu
 	if !e.cfg.Core.Durable {
+		// The cores read a store in memory directly, and emit no core.Load.
 		return
 	}
 	context.AfterFunc(e.ctx, func() {
+		// Without the lock, next could miss the signal between checking ctx and waiting.
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.notEmpty.Broadcast()

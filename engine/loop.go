@@ -46,6 +46,7 @@ func (w *worker) round(ticked bool) {
 	} else if shards := w.overdue(); shards != 0 {
 		w.work([]item{{in: &core.Again{}, shards: shards}})
 	}
+	// A step fires a limited number of timers. The rest get another round, after the new inputs.
 	if w.overdue() != 0 {
 		w.in.wakeLoop()
 	}
@@ -89,9 +90,11 @@ func (w *worker) stepInline() bool {
 		return false
 	}
 	defer w.unlock()
+	// Close may have returned, so no core may be stepped. Engine.watch answers the pending calls.
 	if w.ctx.Err() != nil {
 		return true
 	}
+	// An inline step cannot wait for capacity, so it would let the backlog grow without bound.
 	if w.commits.behind() {
 		return false
 	}

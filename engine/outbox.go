@@ -49,6 +49,8 @@ func (o *outbox) add(m *protocol.Message) {
 	bytes := loadOfMessage(m.Body).bytes
 	size := bytes[forCalls] + bytes[forPages]
 	together := wire.Together(kind)
+	// A frame has one header, so its messages must have the same placement version. The earlier
+	// messages are sent first, to keep the order of the lane.
 	if n := len(p.messages); n > 0 && (!together || p.size+size > maxBatchBytes || p.messages[0].Version != m.Version) {
 		o.send(p, moreFollows)
 	}

@@ -215,6 +215,7 @@ func (e *exchange) final(err error) error {
 	if !e.mayRunOtherAttempt(err) {
 		return err
 	}
+	// send must tell a calling handler about the other attempt, even if the error stays as it is.
 	e.result.HasSideEffects = true
 	if !hadNoEffect(err) {
 		return err
@@ -260,6 +261,7 @@ func (x *Caller) attempt(ctx context.Context, e *exchange) (err error) {
 	case r.Code == protocol.CodeOverloaded && e.ReadOnly:
 		r.HasSideEffects = false // a member that drops an answer cannot tell that it was that of a read
 	case r.Code == protocol.CodeApp && r.AppCode == protocol.AppNoMethod && !r.HasSideEffects:
+		// During a rolling upgrade the call is not wrong, so its error must be transient.
 		if ids := x.MembersWith(e.Key.Type, cmp.Or(e.Shown, e.Method)); len(ids) > 0 {
 			return x.notSent(rpc.ErrUnavailable, &e.Call, "the owner of the key does not have this method yet, only %s has it: "+
 				"try again when the other members run the same program", strings.Join(ids, ", "))

@@ -91,6 +91,7 @@ func (h *history) advance(now time.Time, total func() Load) {
 	defer h.mu.Unlock()
 	switch {
 	case now.UnixNano() < h.ends.Load():
+		// Another call has started the new interval while this one waited for the lock.
 		return
 	case h.ends.Load() == 0:
 		h.since = now

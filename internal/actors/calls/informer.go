@@ -256,6 +256,7 @@ func (w *informer) listPage(ctx context.Context) error {
 	if !w.isListing {
 		w.count++
 		w.isListing = true
+		// This listing covers the gaps so far. A later gap may concern keys that it has passed.
 		w.hasGap = false
 		w.after = ""
 		w.took = 0
@@ -271,6 +272,7 @@ func (w *informer) listPage(ctx context.Context) error {
 	for i := 0; i < len(page.Items) && err == nil; i++ {
 		w.after, err = page.Items[i].Key, w.setListed(&page.Items[i])
 	}
+	// The next page goes through the timer, so that run can handle polls between the pages.
 	if err != nil || page.More {
 		w.timer.Reset(0)
 		return err
@@ -280,6 +282,8 @@ func (w *informer) listPage(ctx context.Context) error {
 
 func (w *informer) endListing() error {
 	for key, s := range w.view {
+		// The key is deleted if neither this listing nor a poll during it has seen it. A poll counts
+		// because the key may have been created after the listing passed its name.
 		if s.sum != 0 && s.listing != w.count {
 			if err := w.set(key, protocol.Stamp{}, nil); err != nil {
 				return err
@@ -317,6 +321,7 @@ func (w *informer) set(key string, stamp protocol.Stamp, pages map[string][]byte
 	if !isKnown {
 		w.bytes += int64(len(key) + seenOverhead)
 	}
+	// Reserved memory is not released during the watch, so only growth beyond the peak needs more.
 	if w.reserve != nil && w.bytes > w.peak {
 		if !w.reserve(int(w.bytes - w.peak)) {
 			return &rpc.Error{Class: rpc.ErrRejected, Type: w.prefix.Type, Key: w.prefix.Name + "*", Method: "watch",
@@ -330,6 +335,7 @@ func (w *informer) set(key string, stamp protocol.Stamp, pages map[string][]byte
 		now.sum += maphash.Comparable(seed, [2]uint64{maphash.String(seed, name), maphash.Bytes(seed, data)})
 	}
 	w.view[key] = now
+	// Compare the content, because the write-back of a new activation changes only the stamp.
 	if now.sum == old.sum {
 		return nil
 	}
@@ -354,6 +360,7 @@ func (w *informer) prune() {
 			delete(w.view, key)
 			w.bytes -= int64(len(key) + seenOverhead)
 		} else if s.sum == 0 {
+			// It may be new. Removing it at the next prune keeps it for at least tombstoneTTL.
 			s.isOld = true
 			w.view[key] = s
 		}

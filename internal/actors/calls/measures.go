@@ -91,6 +91,7 @@ func (m *Measures) End(typ, name string, began time.Time, err error) {
 		return
 	}
 	took := time.Since(began)
+	// Advance before counting, or this call would be added to an interval that has ended.
 	m.history.advance(began.Add(took), m.total)
 	x.took.Add(int64(took))
 	at, _ := slices.BinarySearch(Bounds[:], took)

@@ -90,6 +90,7 @@ func AppendPage(dst []byte, page admin.ListPage) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
 	for _, x := range page.Items {
+		// The check precedes the item, so that even a state above the limit is listed.
 		if len(dst) > MaxPageBytes {
 			page.More = true
 			break
@@ -116,6 +117,7 @@ func ListPage(ctx context.Context, s Sender, q ListQuery) (page admin.ListPage, 
 	for page.More = in.Byte() == 1; in.More(); {
 		page.Items = append(page.Items, admin.Item{Key: in.Text(), Stamp: in.Text(), Pages: in.Pages()})
 	}
+	// Callers continue after the last item. Without one, they would repeat this query forever.
 	if in.Bad() || page.More && len(page.Items) == 0 {
 		return admin.ListPage{}, fmt.Errorf("list %s: cannot decode an answer of %d bytes", q.Type, len(r.Body))
 	}
@@ -131,6 +133,7 @@ func List(ctx context.Context, s Sender, q ListQuery) iter.Seq2[admin.Item, erro
 		for q.Limit = firstLimit; ; q.Limit = min(4*q.Limit, MaxListItems) {
 			page, err := ListPage(ctx, s, q)
 			if err != nil {
+				// The page is empty and has no More, so this is the last yield.
 				yield(admin.Item{}, err)
 			}
 			for _, x := range page.Items {

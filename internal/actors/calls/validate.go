@@ -111,8 +111,10 @@ func (x *Caller) validateType(c *Call) error {
 	case x.Known(typ), typ == protocol.OutcomeType && protocol.MethodOf(c.Method).IsForRecords:
 		return nil
 	case c.Method == protocol.DeleteMethod && x.Placements.Placement().IsAbandoned(typ):
+		// The keys of a type that no member has any more stay until an operator deletes them.
 		return nil
 	case len(x.Placements.Placement().TypeSets) == 0 && len(typ) <= MaxMethodBytes:
+		// The placement lists no types yet. The call may be valid, so its error must be transient.
 		return x.notSent(rpc.ErrUnavailable, c,
 			"member %s does not have actor type %q, and does not know yet which members do", x.Self, typ)
 	}

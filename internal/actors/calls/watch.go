@@ -40,6 +40,7 @@ func Watch(ctx context.Context, s Sender, typ, key string) iter.Seq2[PageEvent, 
 					yield(PageEvent{Key: key}, err)
 					return
 				}
+				// With the ETag, the next poll waits until the state differs from this one.
 				q.Body = state.ETag
 				event = PageEvent{Key: key, Deleted: len(state.Pages) == 0, State: state.Pages}
 			}
