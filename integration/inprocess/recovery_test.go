@@ -96,7 +96,7 @@ func (s *splitCluster) put(host, value string) {
 func (s *splitCluster) remove(host string, ids ...string) {
 	s.t.Helper()
 	q := admin.ChangeRequest{Remove: ids, Accept: []string{admin.WarnVoters, admin.WarnReplicas}}
-	if _, err := s.Node(host).Coordinator().Submit(s.t.Context(), q); err != nil {
+	if _, err := s.Node(host).Coordinator().Submit(waitContext(s.t), q); err != nil {
 		s.t.Fatal(err)
 	}
 	s.until(10*time.Minute, "the members are unregistered", func() bool {
@@ -314,7 +314,7 @@ func TestRunningMemberAheadOfRecoveredLogIsRemoved(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := newSplitCluster(t, "x4", "x5")
-		s.remove("x1", "m5")
+		s.remove("x1", "m3", "m5") // the removal of m5 alone would wait for m3
 		for _, host := range []string{"x1", "x2", "x5"} {
 			s.Kill(host)
 		}
