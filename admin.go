@@ -70,7 +70,8 @@ type Admin interface {
 	// needs no leader, and of the other members only a quorum of some keys.
 	//
 	// After a start, one check waits until the reachable members route this member's keys to it again
-	// instead of to other replicas. That wait lasts at most 8 times Membership.DownAfter.
+	// instead of to other replicas. That wait lasts at most 8 times Membership.DownAfter, from when
+	// each member has answered this one or has timed out.
 	Ready(ctx context.Context) []admin.Check
 	// MayStop waits until the members with the given IDs can stop together without making keys or the Raft
 	// log unavailable. The default is this member. Call it before each step of a rolling update. It ignores

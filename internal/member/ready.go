@@ -49,8 +49,9 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	stalled := c.supervisor.Hangs()
 	short := c.Caller.Overloaded(protocol.Key{}, "")
 	unconfirmed := c.reachability.UnconfirmedBy()
-	// Only a leader can end the phase Starting, so until then the others rightly keep this member's keys.
-	isOwner := len(unconfirmed) == 0 || isLeaderless && m.Phase == membership.Starting
+	// Only a leader can end the phase Starting, and until then the others rightly keep this member's keys.
+	// The leader must have been missing for long, because a member that has just started may not know it yet.
+	isOwner := len(unconfirmed) == 0 || m.Phase == membership.Starting && c.Coordinator.NoLeaderReason() != ""
 	return []admin.Check{
 		check("disk", stalled == "", stalled+" hangs: look at the disk"),
 		check("cluster", p.ClusterID != "", c.unknownText(c.Coordinator.Status().HasState, c.refusedText())),
