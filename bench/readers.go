@@ -49,5 +49,12 @@ func partSlowReaders(readers int, dir string) (values, error) {
 	}
 	time.Sleep(7 * window)
 	writes.Stop()
-	return values{"rss": float64(rss.takePeak() >> 20)}, cmp.Or(a.put("m2", key(0)), a.checkCopies(keys))
+	// The readers still overload m1, which may refuse a large write. A caller that backs off must get through.
+	const maxRetries = 3
+	err = a.put("m2", key(0))
+	for try := 0; err != nil && try < maxRetries; try++ {
+		time.Sleep(time.Second)
+		err = a.put("m2", key(0))
+	}
+	return values{"rss": float64(rss.takePeak() >> 20)}, cmp.Or(err, a.checkCopies(keys))
 }
