@@ -106,6 +106,9 @@ type sumsAnswer struct {
 
 // groupSum is the sum of one group in a bucket; see core.BucketSum.
 type groupSum struct {
+	//lint:ignore U1000 go-msgpack reads the tag, and omits the field names, which would take most of the time.
+	_struct struct{} `codec:",toarray"`
+
 	Bucket snapshot.Bucket
 	Group  int
 	Sum    protocol.Sum
@@ -148,7 +151,7 @@ func (r *Scanner) localSums(ctx context.Context, q sumsQuery) (out sumsAnswer, _
 			break
 		}
 		bucket := snapshot.BucketAt(x.First, x.shard)
-		out.Sums = append(out.Sums, groupSum{bucket, x.Group, x.Sum})
+		out.Sums = append(out.Sums, groupSum{Bucket: bucket, Group: x.Group, Sum: x.Sum})
 		limit -= x.Copies
 		if limit <= 0 { // the other shards still add their sums for these tokens
 			out.Last = bucket.Tokens().Last
@@ -235,7 +238,7 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 	var chunks [protocol.Shards]int
 	for len(ranges) > 0 {
 		shard := ranges[0].Shard
-		answer, err := requestRanges.Call(ctx, s.scanner.Peers.To(member), rangesQuery{s.attempt.types, ranges})
+		answer, err := s.scanner.askForRanges(ctx, member, rangesQuery{s.attempt.types, ranges})
 		if err != nil {
 			return nil, err
 		}
@@ -271,6 +274,15 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 	}
 	all.buckets.last = last
 	return all, nil
+}
+
+// askForRanges sends requestRanges, but does not encode this member's own copies. That saves a fifth in the
+// benchmark row move/snapshot/processor.
+func (r *Scanner) askForRanges(ctx context.Context, member string, q rangesQuery) (rangesAnswer, error) {
+	if member == r.ID {
+		return r.localRanges(ctx, rangesQuery{q.Types, slices.Clone(q.Ranges)}) // it changes them
+	}
+	return requestRanges.Call(ctx, r.Peers.To(member), q)
 }
 
 // rangesQuery asks a member for its copies in some ranges.
