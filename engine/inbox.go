@@ -16,16 +16,23 @@ type item struct {
 	in     core.Input
 	do     func(*core.Core)
 	shards uint64 // bit mask of the shards that must process it
+
+	account *budget.Account // counts bytes until a core gets the item; nil: none does
+	bytes   int
 }
 
 // popShard removes one shard from the first item of a batch. It returns the item with its remaining
-// shards, and the removed one. An item without remaining shards leaves the batch.
+// shards, and the removed one. An item without remaining shards leaves the batch, and its account. That must
+// precede the step, which may answer a call: the caller's next call must not be refused because of this one.
 func popShard(batch *[]item) (it item, shard int) {
 	first := &(*batch)[0]
 	shard = bits.TrailingZeros64(first.shards)
 	first.shards &^= 1 << shard
 	it = *first
 	if it.shards == 0 {
+		if it.bytes > 0 { // the workers share the accounts, so each access costs
+			it.account.Release(it.bytes)
+		}
 		*first = item{} // frees its memory
 		*batch = (*batch)[1:]
 	}
@@ -58,14 +65,11 @@ const (
 type inbox struct {
 	wake chan struct{} // capacity 1: the loop has something to do
 
-	taken [inputKinds]int // bytes in the items that were last taken; guarded by worker.lock
-
 	mu       sync.Mutex
 	items    []item
 	spare    []item
 	messages int             // messages in items; one item may hold several
-	bytes    [inputKinds]int // in items, for each of accounts
-	small    [inputKinds]int // the part of bytes that counts against overdraftBytes
+	small    [inputKinds]int // bytes in items that count against overdraftBytes, for each of accounts
 	accounts [inputKinds]*budget.Account
 	counted  int             // items[:counted] are accounted for in from
 	from     map[string]load // by sender; "" is this member itself
@@ -77,7 +81,7 @@ type inbox struct {
 // sender can fill it.
 type load struct {
 	messages, pulls int
-	bytes           [inputKinds]int // like inbox.bytes
+	bytes           [inputKinds]int // for each of inbox.accounts
 }
 
 // Each kind of input has its own account, so that callers cannot starve replication.
@@ -105,13 +109,14 @@ func (q *inbox) init(workers int, b *budget.Budget) {
 
 func (q *inbox) put(it item) {
 	_, l := loadOf(it.in)
+	if n := l.bytes[forLoads]; n > 0 {
+		it.account = q.accounts[forLoads]
+		it.bytes = n
+		it.account.Charge(n)
+	}
 	q.mu.Lock()
 	q.items = append(q.items, it)
 	q.messages += l.messages
-	if n := l.bytes[forLoads]; n > 0 {
-		q.bytes[forLoads] += n
-		q.accounts[forLoads].Charge(n)
-	}
 	q.mu.Unlock()
 }
 
@@ -142,9 +147,10 @@ func (q *inbox) offer(it item) bool {
 	} else if !account.Reserve(n, has.bytes[kind]) {
 		return false
 	}
+	it.account = account
+	it.bytes = l.bytes[kind]
 	q.items = append(q.items, it)
 	q.messages += l.messages
-	q.bytes[kind] += l.bytes[kind]
 	return true
 }
 
@@ -230,23 +236,11 @@ func (q *inbox) swap() []item {
 	q.items = q.spare[:0]
 	q.spare = out
 	q.messages = 0
-	q.releaseTaken()
-	q.taken = q.bytes
-	q.bytes = [inputKinds]int{}
+
 	q.small = [inputKinds]int{}
 	if q.counted > 0 {
 		q.counted = 0
 		clear(q.from)
 	}
 	return out
-}
-
-// releaseTaken gives back the memory of the items that were last taken, once they have been handled.
-func (q *inbox) releaseTaken() {
-	for kind, n := range q.taken {
-		if n > 0 { // the workers share the accounts, so each access costs
-			q.accounts[kind].Release(n)
-		}
-	}
-	q.taken = [inputKinds]int{}
 }

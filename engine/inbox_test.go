@@ -61,12 +61,29 @@ func TestNobodyFillsTheQueue(t *testing.T) {
 			if !q.offer(c.message("c")) || !q.offer(item{in: &core.Call{}}) {
 				t.Error("there is no room for others")
 			}
-			q.take()
-			q.releaseTaken()
+			for batch := q.take(); len(batch) > 0; {
+				popShard(&batch)
+			}
 			if n := flood(t, q, c.message("a")); n != c.first {
 				t.Errorf("%d messages are taken after the queue was emptied, want %d", n, c.first)
 			}
 		})
+	}
+}
+
+// A core may answer a call in the step that gets it, and the caller may send the next one at once.
+func TestCallLeavesItsAccountBeforeItsStep(t *testing.T) {
+	q := newInbox()
+	call := item{in: &core.Call{Request: protocol.Request{Body: make([]byte, maxData)}}, shards: 1}
+	q.offer(call)
+	q.put(item{in: &core.Call{}, shards: 1})
+	batch := q.take()
+	if q.offer(call) {
+		t.Fatal("a second call is taken, although the first fills the account")
+	}
+	popShard(&batch)
+	if !q.offer(call) {
+		t.Error("the next call is refused")
 	}
 }
 

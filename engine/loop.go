@@ -129,7 +129,6 @@ func (w *worker) work(batch []item) {
 	w.batch = batch
 	w.effects = 0
 	w.finish()
-	w.in.releaseTaken()
 }
 
 // finish steps the cores and carries out their effects until the current batch of inputs
