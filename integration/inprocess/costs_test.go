@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"math"
 	"runtime"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -27,7 +28,7 @@ import (
 type cost struct {
 	rounds      float64 // synced writes of each replica
 	messages    float64 // frames between the members, without heartbeats and Raft
-	allocations float64 // on all members, including those of the test kit's network
+	allocations float64 // the median, on all members, including those of the test kit's network
 }
 
 // TestCostsOfCalls fails if a kind of call has become more expensive. When one has become cheaper,
@@ -69,13 +70,13 @@ func TestCostsOfCalls(t *testing.T) {
 			keys    []string
 			isCold  bool
 		}{
-			{"read of a missing key", miss, cost{0, 4, 160}, keys, false},
+			{"read of a missing key", miss, cost{0, 4, 140}, keys, false},
 			{"first write", put, cost{2, 8, 400}, keys, false},
 			{"hot write", put, cost{1, 4, 210}, keys, false},
 			{"hot read", get, cost{0, 4, 95}, keys, false},
-			{"cold read", get, cost{0, 4, 160}, keys, true},
-			{"cold write", put, cost{2, 10, 490}, keys, true},
-			{"write with an idempotency key", putOnce, cost{1, 4, 255}, keys, false},
+			{"cold read", get, cost{0, 4, 110}, keys, true},
+			{"cold write", put, cost{2, 10, 455}, keys, true},
+			{"write with an idempotency key", putOnce, cost{1, 4, 230}, keys, false},
 			{"workflow of three steps", run, cost{5, 34, 2130}, keysOwnedBy(c, 0, "flow"), false},
 		} {
 			if row.isCold {
@@ -151,18 +152,22 @@ func keysOwnedBy(c *chainmailtest.Cluster, member int, typ string) (keys []strin
 // measureCost calls each key once, and returns the rounded mean of their costs.
 func measureCost(t *testing.T, c *chainmailtest.Cluster, keys []string, call func(key string) error) cost {
 	var from, to runtime.MemStats
+	var allocations []uint64
 	before := totalCost(c)
-	runtime.ReadMemStats(&from)
 	for _, key := range keys {
+		runtime.ReadMemStats(&from)
 		if err := call(key); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(20 * costLatency) // some rounds follow the answer
+		runtime.ReadMemStats(&to)
+		allocations = append(allocations, to.Mallocs-from.Mallocs)
 	}
-	runtime.ReadMemStats(&to)
+	// Background work, such as that of Raft's random timers, is counted with the calls that it interrupts.
+	slices.Sort(allocations)
 	after := totalCost(c)
 	mean := func(sum float64) float64 { return math.Round(sum / float64(len(keys))) }
-	return cost{mean(after.rounds - before.rounds), mean(after.messages - before.messages), mean(float64(to.Mallocs - from.Mallocs))}
+	return cost{mean(after.rounds - before.rounds), mean(after.messages - before.messages), float64(allocations[len(keys)/2])}
 }
 
 // totalCost returns the rounds and messages since the members have started.
