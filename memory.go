@@ -13,10 +13,10 @@ import (
 
 const (
 	// A busy member needs memory outside the accounts: for the runtime, rings and sums, the buffers of
-	// compactions, and as headroom for the garbage collector. That is minBaseMemory and a quarter of the
-	// limit, but at most maxBaseMemory.
-	minBaseMemory = 16 << 20
-	maxBaseMemory = 80 << 20
+	// compactions, and as headroom for the garbage collector. That is three eighths of the limit, within
+	// these bounds.
+	minBaseMemory = 32 << 20
+	maxBaseMemory = 96 << 20
 	// minMemory is the smallest Limits.Memory. An idle member needs about a quarter of it.
 	minMemory = 64 << 20
 	// assumedMemory takes the place of the spare memory if there is no limit.
@@ -78,7 +78,7 @@ func spareMemory(limit int64) int {
 	if limit <= 0 {
 		return assumedMemory
 	}
-	return int(limit - min(minBaseMemory+limit/4, maxBaseMemory, limit/2))
+	return int(limit - min(max(limit/8*3, minBaseMemory), maxBaseMemory, limit/2))
 }
 
 // setBudget gives the accounts of b their limits. memory is the limit of the process in bytes, or 0 for none.
