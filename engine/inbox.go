@@ -236,7 +236,6 @@ func (q *inbox) swap() []item {
 	q.items = q.spare[:0]
 	q.spare = out
 	q.messages = 0
-
 	q.small = [inputKinds]int{}
 	if q.counted > 0 {
 		q.counted = 0

@@ -276,8 +276,8 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 	return all, nil
 }
 
-// askForRanges sends requestRanges, but does not encode this member's own copies. That saves a fifth in the
-// benchmark row move/snapshot/processor.
+// askForRanges sends requestRanges, but does not encode this member's own copies. Together with the tag of
+// groupSum, that saves about a quarter in the benchmark row move/snapshot/processor.
 func (r *Scanner) askForRanges(ctx context.Context, member string, q rangesQuery) (rangesAnswer, error) {
 	if member == r.ID {
 		return r.localRanges(ctx, rangesQuery{q.Types, slices.Clone(q.Ranges)}) // it changes them
