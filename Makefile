@@ -192,7 +192,7 @@ cover: ## statement coverage of the gate, including the processes that it starts
 	.ci/cover $(GOTEST)
 
 reference: ## writes the generated pages in docs/reference, and config.hcl.example
-	$(GOTEST) -run '^(TestReferenceOf.*|TestExampleIsComplete)$$' ./server ./server/api ./server/internal/config -update
+	$(GOTEST) -run '^(TestReferenceOf.*|TestExampleIsComplete)$$' ./server ./internal/api ./server/internal/config -update
 
 apidiff: BASE ?= main
 apidiff: ## how the Go API differs from that of a commit: make apidiff BASE=main

@@ -74,12 +74,12 @@ var layers = []layer{
 	{packages: "internal/scan internal/status"},
 	{packages: "internal/member"},
 	{packages: ".", without: postgres + " github.com/hashicorp/hcl/v2", why: "embedders get neither unless they import it"},
-	{packages: "chainmailtest server/internal/config server/api server/metrics"},
-	{packages: "server/rows"},
+	{packages: "chainmailtest server/internal/config internal/api server/metrics"},
+	{packages: "internal/rows"},
 	{packages: "server/httpapi", without: postgres + " github.com/spf13/cobra", why: "the HTTP API does not need the command"},
 	{packages: "server", without: postgres, why: "only programs that import engine/store/postgres get the driver"},
-	{packages: "cmd/cluster/demo/load cmd/cluster/demo/navaids"},
-	{packages: "cmd/cluster/demo"},
+	{packages: "internal/demo/load cmd/cluster/demo/navaids"},
+	{packages: "internal/demo"},
 	{packages: "cmd/cluster"},
 }
 

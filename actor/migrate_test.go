@@ -21,9 +21,9 @@ import (
 	"chainmail/coordinator"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 // The earlier program keeps a balance as a number. The later one keeps it as text, which cannot read

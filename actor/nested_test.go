@@ -16,9 +16,9 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 // classes are all classes of a call's error, by their codes.

@@ -14,9 +14,9 @@ import (
 	"chainmail/actor"
 	"chainmail/client"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/api"
 	"chainmail/internal/pki/certs"
 	"chainmail/rpc"
-	"chainmail/server/api"
 	"chainmail/transport"
 )
 

@@ -10,11 +10,11 @@ import (
 	"testing"
 
 	"chainmail/admin"
-	"chainmail/cmd/cluster/demo/load"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
+	"chainmail/internal/demo/load"
 	"chainmail/internal/process"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // throttleTransfers makes transfers so slow that a change stays in the copy stage.

@@ -18,13 +18,13 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/cmd/cluster/demo/load"
 	"chainmail/cmd/cluster/demo/navaids"
 	"chainmail/coordinator/membership"
 	"chainmail/integration/internal/member/types"
+	"chainmail/internal/api"
+	"chainmail/internal/demo/load"
+	"chainmail/internal/rows"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
-	"chainmail/server/rows"
 )
 
 const (

@@ -20,15 +20,15 @@ import (
 	"time"
 
 	"chainmail/admin"
-	"chainmail/cmd/cluster/demo/load"
 	"chainmail/cmd/cluster/demo/navaids"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
+	"chainmail/internal/demo/load"
 	"chainmail/internal/pki/certs"
 	"chainmail/internal/process"
+	"chainmail/internal/rows"
 	"chainmail/internal/status"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
-	"chainmail/server/rows"
 	"chainmail/transport"
 )
 

@@ -17,9 +17,9 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/integration/internal/member/types"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // readProgress returns the rows that a reader actor has taken so far.

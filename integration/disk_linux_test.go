@@ -16,9 +16,9 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // The disk of one member fills up. The others take the writes, and it survives. A member can be added,

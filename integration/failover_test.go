@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/cmd/cluster/demo/load"
+	"chainmail/internal/api"
+	"chainmail/internal/demo/load"
 	"chainmail/internal/process"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 var (

@@ -17,10 +17,10 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/test/pgtest"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // Each member in turn is killed with SIGKILL under load, and comes back with its data.

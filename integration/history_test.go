@@ -14,10 +14,10 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/integration/internal/kvhistory"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // Callers get, put, delete and compare-and-swap keys over HTTP, while members are suspended, killed,

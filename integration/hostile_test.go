@@ -20,15 +20,15 @@ import (
 
 	"chainmail"
 	"chainmail/admin"
-	"chainmail/cmd/cluster/demo/load"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/integration/internal/hostile"
+	"chainmail/internal/api"
+	"chainmail/internal/demo/load"
 	"chainmail/internal/pki/certs"
 	"chainmail/internal/process"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 	"chainmail/transport"
 )
 

@@ -13,10 +13,10 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 const exitNoLeader, exitConflict, exitUsage, exitGaveUp = 3, 5, 2, 6

@@ -15,9 +15,9 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/integration/internal/member/types"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // sumOfAccounts waits until no message is queued, and returns the sum of all accounts.

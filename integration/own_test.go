@@ -15,10 +15,10 @@ import (
 	"chainmail"
 	"chainmail/coordinator/membership"
 	"chainmail/integration/internal/member/types"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 // actorCluster is a cluster whose members have the actor types of integration/internal/member.

@@ -15,11 +15,11 @@ import (
 
 	"chainmail"
 	"chainmail/integration/internal/member/types"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 // Five members with 100,000 users get a new schema version, one after the other and without any

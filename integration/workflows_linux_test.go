@@ -13,9 +13,9 @@ import (
 
 	"chainmail"
 	"chainmail/integration/internal/member/types"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // externalSteps returns the attempts of steps that members have logged, as run, name, ID and time.

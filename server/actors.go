@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
-	"chainmail/server/api"
-	"chainmail/server/rows"
+	"chainmail/internal/rows"
 )
 
 func actorsCmd(c *cli) *cobra.Command {

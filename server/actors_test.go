@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"chainmail/chainmailtest"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // kv import reads what kv export has written: any keys and values.

@@ -27,8 +27,8 @@ import (
 
 	"chainmail"
 	"chainmail/coordinator"
+	"chainmail/internal/api"
 	"chainmail/internal/logging"
-	"chainmail/server/api"
 	"chainmail/server/internal/config"
 	"chainmail/server/metrics"
 )

@@ -25,9 +25,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/client"
+	"chainmail/internal/api"
 	"chainmail/internal/pki"
 	"chainmail/internal/pki/certs"
-	"chainmail/server/api"
 	"chainmail/server/internal/config"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 type ledger struct{ Sum int }

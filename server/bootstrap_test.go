@@ -17,8 +17,8 @@ import (
 	"chainmail"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // agents are members in virtual time that have no cluster yet. Member ID has the cluster address

@@ -17,9 +17,9 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/syncx"
-	"chainmail/server/api"
 	"chainmail/server/internal/config"
 )
 

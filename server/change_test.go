@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // An idempotency key skips the checks only for a change that exists already.

@@ -20,8 +20,8 @@ import (
 	"golang.org/x/term"
 
 	"chainmail/internal/actors/host"
+	"chainmail/internal/api"
 	"chainmail/internal/subcommand"
-	"chainmail/server/api"
 )
 
 // cli holds what all commands share: streams, global flags and the API client's settings. Each

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/server/api"
+	"chainmail/internal/api"
 	"chainmail/server/internal/config"
 )
 

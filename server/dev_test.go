@@ -11,7 +11,7 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // run runs a command of the program cluster, and returns the exit code.

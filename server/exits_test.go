@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // frozen returns the address of a member whose system accepts connections, but which answers

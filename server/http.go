@@ -15,10 +15,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail"
+	"chainmail/internal/api"
 	"chainmail/internal/descriptors"
 	"chainmail/internal/pki"
 	"chainmail/internal/watchdog"
-	"chainmail/server/api"
 	"chainmail/transport"
 )
 

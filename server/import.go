@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
-	"chainmail/server/api"
-	"chainmail/server/rows"
+	"chainmail/internal/rows"
 )
 
 // bulkTimeout is the default timeout of commands that may move much data.

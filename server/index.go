@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail/admin"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
-	"chainmail/server/api"
 )
 
 func indexCmd(c *cli) *cobra.Command {

@@ -9,7 +9,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 func TestIndexDropEndsEnforcement(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 func leaveCmd(c *cli) *cobra.Command {

@@ -22,11 +22,11 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/member"
 	"chainmail/internal/pki"
 	"chainmail/internal/pki/certs"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // withTLS wraps a listener as an agent without a token file does.

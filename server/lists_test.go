@@ -10,8 +10,8 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/ring"
-	"chainmail/server/api"
 )
 
 // A command that lists only the first or the last of many things says so. If nothing is missing, it

@@ -13,8 +13,8 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
-	"chainmail/server/api"
 )
 
 func operatorCmd(c *cli) *cobra.Command {

@@ -9,7 +9,7 @@
 // The subcommand agent runs a member. Most other subcommands (status, change, actors and so on)
 // are clients of the members' HTTP API. docs/reference/commands.md describes the commands. Help
 // texts use the name of the binary, and hints always say "cluster". Environment variables always
-// have the prefix CLUSTER_, as in CLUSTER_HTTP_ADDR. Importing package cmd/cluster/demo adds the
+// have the prefix CLUSTER_, as in CLUSTER_HTTP_ADDR. Importing package internal/demo adds the
 // subcommand demo.
 //
 // Exit codes:
@@ -45,7 +45,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/internal/actors/host"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // The exit codes. The package comment explains them.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/syncx"
-	"chainmail/server/api"
 )
 
 func mayStopCmd(c *cli) *cobra.Command {

@@ -13,9 +13,9 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/status"
-	"chainmail/server/api"
 	"chainmail/server/internal/config"
 )
 

@@ -9,7 +9,7 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // When join returns, every member can plan a change that adds the new one.

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail/admin"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 func messagesCmd(c *cli) *cobra.Command {

@@ -12,8 +12,8 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
-	"chainmail/server/api"
 	"chainmail/server/internal/config"
 )
 

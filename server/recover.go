@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail/admin"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // minRecoveryTimeout is the minimum timeout for a recovery of the Raft cluster. Recovery is slow

@@ -7,7 +7,7 @@ import (
 
 	"chainmail"
 	"chainmail/coordinator"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // An empty member refuses Raft's RPCs while a seed is silent, because a cluster might be there.

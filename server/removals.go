@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 func removalsCmd(c *cli) *cobra.Command {

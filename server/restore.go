@@ -16,9 +16,9 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/dedup"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/snapshot"
-	"chainmail/server/api"
 )
 
 // restored is the output of "snapshot restore".

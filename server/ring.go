@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail/admin"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/ring"
-	"chainmail/server/api"
 )
 
 func ringCmd(c *cli) *cobra.Command {

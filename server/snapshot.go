@@ -18,9 +18,9 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/actors/dedup"
+	"chainmail/internal/api"
 	"chainmail/internal/disk"
 	"chainmail/internal/snapshot"
-	"chainmail/server/api"
 )
 
 func snapshotCmd(c *cli) *cobra.Command {

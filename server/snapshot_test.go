@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"chainmail"
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // A snapshot is saved, checked and restored. Each command has the exit code that scripts rely on.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
-	"chainmail/server/api"
 )
 
 func actorsGetCmd(c *cli) *cobra.Command {

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail/admin"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/view"
-	"chainmail/server/api"
 	"chainmail/server/internal/config"
 )
 

@@ -14,9 +14,9 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 func TestStatusBeginsWithProblems(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/syncx"
-	"chainmail/server/api"
 )
 
 // targetPollInterval is the pause between two rounds of a targetChange. Each round asks the leader.

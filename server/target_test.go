@@ -11,8 +11,8 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // onlyMember is a network on which one member answers all requests.

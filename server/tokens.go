@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail/internal/actors/host"
+	"chainmail/internal/api"
 	"chainmail/internal/member"
-	"chainmail/server/api"
 	"chainmail/transport"
 )
 

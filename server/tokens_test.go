@@ -13,7 +13,7 @@ import (
 
 	"chainmail"
 	"chainmail/coordinator"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // Only members with a key of the agent's cluster_key_file can join the agent.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/server/api"
+	"chainmail/internal/api"
 	"chainmail/topic"
 )
 

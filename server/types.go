@@ -14,7 +14,7 @@ import (
 	"chainmail/actor"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/schema"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // signature looks up the message and answer types of an actor method. ok is false if this binary

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 func uiCmd(c *cli) *cobra.Command {

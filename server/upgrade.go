@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/upgrade"
-	"chainmail/server/api"
 )
 
 func upgradeCmd(c *cli) *cobra.Command {

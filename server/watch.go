@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 func watchKeyCmd(c *cli) *cobra.Command {

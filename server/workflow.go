@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
-	"chainmail/server/api"
 	"chainmail/workflow"
 )
 

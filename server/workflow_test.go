@@ -9,7 +9,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 	"chainmail/workflow"
 )
 

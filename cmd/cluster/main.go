@@ -8,8 +8,8 @@ import (
 	"chainmail/actor/cron"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
-	_ "chainmail/cmd/cluster/demo"      // adds the command demo
 	_ "chainmail/engine/store/postgres" // store.backend can be postgres
+	_ "chainmail/internal/demo"         // adds the command demo
 	"chainmail/server"
 )
 

@@ -16,10 +16,10 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
+	"chainmail/internal/api"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 // TestLargestState stores a state of the largest allowed size, together with a full dedup table. It

@@ -15,9 +15,9 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/client"
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
-	"chainmail/server/api"
 	"chainmail/topic"
 	"chainmail/workflow"
 )

@@ -28,7 +28,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"chainmail"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 	"chainmail/server/metrics"
 )
 

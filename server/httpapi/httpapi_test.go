@@ -15,8 +15,8 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 	"chainmail/server/httpapi"
 )
 

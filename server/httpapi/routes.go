@@ -8,7 +8,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/schema"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // Method returns an HTTP handler that calls the actor method m, for one of the application's own

@@ -14,8 +14,8 @@ import (
 
 	"chainmail"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/api"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 // escapedKeys are keys that need escaping in a URL.

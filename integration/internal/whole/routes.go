@@ -18,8 +18,8 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/kv"
 	"chainmail/integration/internal/kvhistory"
+	"chainmail/internal/api"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 // route is a way to make the calls of a conditionalLoad.

@@ -31,6 +31,4 @@
 //     actor removes the call's outcome after that read has begun, the read is repeated.
 //  4. For snapshots, the write and the removal are delivery steps of package messages. So a snapshot has an
 //     outcome if and only if it has the effect.
-//
-// This package may change with every version.
 package dedup

@@ -1,6 +1,4 @@
 // Package due keeps the times at which a key has work to do: its expiry, its reminders and its
 // delayed messages. Each is a page of the key. Update writes the earliest time to protocol.DuePage,
 // which the store indexes. The functions are pure: the time is an argument.
-//
-// This package may change with every version.
 package due

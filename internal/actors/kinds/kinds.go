@@ -1,8 +1,6 @@
 // Package kinds implements the built-in actor types kv (one value per key) and counter. It also
 // implements what all actor types share: the @active marker, long polls of watchers, and restore
 // from a snapshot. Handlers are pure: their result depends only on the state and the message.
-//
-// This package may change with every version.
 package kinds
 
 import (

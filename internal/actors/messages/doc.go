@@ -45,6 +45,4 @@
 //
 // A restore writes keys at different times too. So delivery pauses while it runs. Afterwards, keys ignore
 // the answers that were given before it ended.
-//
-// This package may change with every version.
 package messages

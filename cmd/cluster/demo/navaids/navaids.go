@@ -1,7 +1,5 @@
 // Package navaids embeds sample data for the demo, the examples and the tests: the world's 11,008
 // radio navigation aids, from OurAirports (public domain).
-//
-// This package may change with every version.
 package navaids
 
 import _ "embed"

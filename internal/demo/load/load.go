@@ -2,8 +2,6 @@
 // lost. A counter's value must lie between the numbers of acknowledged and attempted increments. A
 // read must not be older than a write that was acknowledged before the read began. Each row has
 // one writer at a time. After a write with an unknown outcome, the row is not written again.
-//
-// This package may change with every version.
 package load
 
 import (
@@ -20,9 +18,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"chainmail/internal/api"
+	"chainmail/internal/rows"
 	"chainmail/rpc"
-	"chainmail/server/api"
-	"chainmail/server/rows"
 )
 
 // Config configures a load generator.

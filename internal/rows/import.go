@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // Import writes each row to the kv actor with its key, in concurrent batches, and returns how many

@@ -4,8 +4,6 @@
 // Members are added, removed, killed and restarted while clients write and read, and while
 // workflows transfer money. At the end, every key is read back and every balance is checked.
 // The package embeds 1.5 MB of sample data.
-//
-// This package may change with every version.
 package demo
 
 import (
@@ -23,12 +21,12 @@ import (
 	"time"
 
 	"chainmail/admin"
-	"chainmail/cmd/cluster/demo/load"
 	"chainmail/cmd/cluster/demo/navaids"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
+	"chainmail/internal/demo/load"
 	"chainmail/internal/process"
-	"chainmail/server/api"
-	"chainmail/server/rows"
+	"chainmail/internal/rows"
 )
 
 // Options are the settings of the demo.

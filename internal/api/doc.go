@@ -9,6 +9,4 @@
 // A request that fails with a Problem had no effect, unless unknown_outcome is set. The client
 // tries its endpoints in turn until one responds. It retries a call only if the call was certainly
 // not executed, or if an idempotency key prevents a second execution.
-//
-// This package may change with every version.
 package api

@@ -1,8 +1,6 @@
 // Package rows reads files as key/value rows, and imports them into kv actors. In a CSV file, one
 // column is the key, and the value is a JSON object of all columns. In the output of `kv export`,
 // each line is a JSON object with a key and its value.
-//
-// This package may change with every version.
 package rows
 
 import (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/server/api"
+	"chainmail/internal/api"
 	"chainmail/workflow"
 )
 

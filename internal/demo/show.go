@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"chainmail/admin"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
-	"chainmail/server/api"
 )
 
 // phase is one stage of the demo. seconds is its typical duration on a small machine, which is

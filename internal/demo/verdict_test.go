@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"chainmail/cmd/cluster/demo/load"
+	"chainmail/internal/demo/load"
 )
 
 func TestVerdict(t *testing.T) {
@@ -32,7 +32,7 @@ func TestVerdict(t *testing.T) {
 }
 
 func TestReadmeShowsTheLinesOfTheVerdict(t *testing.T) {
-	readme, err := os.ReadFile("../../../README.md")
+	readme, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/cmd/cluster/demo/load"
+	"chainmail/internal/demo/load"
 	"chainmail/internal/plural"
 )
 

@@ -7,7 +7,7 @@ import (
 	"io"
 	"iter"
 
-	"chainmail/server/api"
+	"chainmail/internal/api"
 )
 
 // Exported is one line of the output of `kv export`.

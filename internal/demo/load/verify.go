@@ -6,8 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"chainmail/internal/api"
 	"chainmail/rpc"
-	"chainmail/server/api"
 )
 
 const verifiers = 16

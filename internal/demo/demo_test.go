@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"chainmail/admin"
-	"chainmail/cmd/cluster/demo/load"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
+	"chainmail/internal/demo/load"
 	"chainmail/internal/test/testenv"
-	"chainmail/server/api"
 )
 
 // slowChange is an API that reports a change in which each step takes stepTime.
