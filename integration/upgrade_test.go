@@ -22,8 +22,14 @@ import (
 func TestUpgrade(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	// The newer program supports one more cluster version.
-	older, newer := build(t, checkOutBaseline(t), "./integration/internal/member"), build(t, "..", "./integration/internal/member/later")
+	for _, release := range process.Releases {
+		t.Run(release.Version, func(t *testing.T) { testUpgrade(t, release) })
+	}
+}
+
+func testUpgrade(t *testing.T, release process.Release) {
+	older := build(t, checkOut(t, release), "./integration/internal/member")
+	newer := build(t, "..", "./integration/internal/member/later") // supports one more cluster version
 	c := &actorCluster{startClusterWith(t, older, 3, process.Settings{Store: chainmail.StorePebble}, nil)}
 	with := func(binary string) func(m *process.Member) {
 		return func(m *process.Member) {
@@ -64,7 +70,8 @@ func TestUpgrade(t *testing.T) {
 func TestBaselineDataIsRead(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	baseline, present := build(t, checkOutBaseline(t), "./examples/tickets"), build(t, "..", "./examples/tickets")
+	baseline := build(t, checkOut(t, process.Releases[0]), "./examples/tickets")
+	present := build(t, "..", "./examples/tickets")
 	dir := t.TempDir()
 	tickets := func(binary string, c *cluster, line string) string {
 		t.Helper()
@@ -105,11 +112,11 @@ func TestBaselineDataIsRead(t *testing.T) {
 	tickets(present, upgraded, "audit")
 }
 
-// checkOutBaseline returns a directory with the sources of the baseline commit.
-func checkOutBaseline(t *testing.T) string {
+// checkOut returns a directory with the source of a release.
+func checkOut(t *testing.T, release process.Release) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := process.CheckOutBaseline(dir); err != nil {
+	if err := process.CheckOut(release.Commit, dir); err != nil {
 		t.Fatal(err)
 	}
 	return dir

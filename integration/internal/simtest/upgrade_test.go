@@ -19,15 +19,13 @@ import (
 
 var upgrades = flag.Uint64("upgrades", 8, "how many seeds TestUpgrades runs")
 
-// TestUpgrades runs the core of an older build beside this one. Members begin with the older build, and
-// each restart draws one of the two, until the cluster version has risen.
+// TestUpgrades runs the core of each release beside this one. Members begin with the older build,
+// and each restart draws one of the two, until the cluster version has risen.
 func TestUpgrades(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	if older.build == nil {
-		out, err := exec.Command("go", "test", "-tags=nightly", "-overlay", withOlder(t), "-vet=off", "-count=1",
-			"-timeout=0", "-v", "-run", "^TestUpgrades$", ".", "-upgrades", fmt.Sprint(*upgrades)).CombinedOutput()
-		if t.Logf("%s", out); err != nil {
-			t.Fatal(err)
+		for _, release := range process.Releases {
+			t.Run(release.Version, func(t *testing.T) { rerunWithRelease(t, release) })
 		}
 		return
 	}
@@ -48,10 +46,20 @@ func TestUpgrades(t *testing.T) {
 	}
 }
 
-// withOlder returns an overlay that adds the older build to this package.
-func withOlder(t *testing.T) string {
+// rerunWithRelease runs TestUpgrades in a test binary that also has the core of a release.
+func rerunWithRelease(t *testing.T, release process.Release) {
+	out, err := exec.Command("go", "test", "-tags=nightly", "-overlay", withOlder(t, release), "-vet=off", "-count=1",
+		"-timeout=0", "-v", "-run", "^TestUpgrades$", ".", "-upgrades", fmt.Sprint(*upgrades)).CombinedOutput()
+	t.Logf("%s", out)
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// withOlder returns an overlay that adds the core of a release to this package, as the older build.
+func withOlder(t *testing.T, release process.Release) string {
 	dir, packages := t.TempDir(), []string{"engine/core", "engine/protocol", "engine/wire", "internal/upgrade", "internal/view"}
-	if err := process.CheckOutBaseline(dir, packages...); err != nil {
+	if err := process.CheckOut(release.Commit, dir, packages...); err != nil {
 		t.Fatal(err)
 	}
 	imports := regexp.MustCompile(`"[^"\s]+/(engine/core|engine/protocol|engine/wire|internal/upgrade|internal/view|ring)"`)

@@ -1,0 +1,29 @@
+package process
+
+import (
+	"fmt"
+	"os/exec"
+)
+
+// Release is a released version of the project.
+type Release struct {
+	Version string // such as 0.1.0
+	Commit  string // the full hash
+}
+
+// Releases lists all releases, oldest first. The tests of upgrades and of stored data run for each.
+// Add a line for a new release. Never change or remove one: its users still have its data.
+var Releases = []Release{
+	{Version: "0.1.0", Commit: "174c94a2b4a4bb86c34075d36cb7f9c6d53c6c00"},
+}
+
+// CheckOut extracts the source of a commit into dir: the given paths, or the whole tree if there
+// are none.
+func CheckOut(commit, dir string, paths ...string) error {
+	script := `git -C "$(git rev-parse --show-toplevel)" archive "$@" | tar -x -C "$0"`
+	out, err := exec.Command("bash", append([]string{"-o", "pipefail", "-c", script, dir, commit}, paths...)...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("check out commit %s, which a shallow clone gets with git fetch --unshallow: %s: %w", commit, out, err)
+	}
+	return nil
+}
