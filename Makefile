@@ -34,7 +34,7 @@ export RAPID_SEED = $(CHAINMAIL_SEED)
 SLOWEST := ./integration/inprocess ./integration/internal/whole ./integration/internal/simtest
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/protocol ./internal/actors/dedup ./internal/actors/due \
-	./internal/actors/kinds ./engine/wire ./internal/detector
+	./internal/actors/kinds ./internal/actors/codec ./engine/wire ./internal/detector
 # These packages start the goroutines of members and clients, and the tests of ./client run whole
 # members. With the race detector, virtual time is ten times slower, so the other packages that
 # test whole members are left to race-all. So are the coordinator and Pebble, which would take a

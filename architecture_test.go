@@ -60,6 +60,7 @@ var layers = []layer{
 
 	// Actors.
 	{packages: actors + "/due " + actors + "/schema"},
+	{packages: actors + "/codec", without: "engine coordinator rpc net", why: "it knows only Go types and bytes"},
 	{packages: actors + "/dedup " + actors + "/kinds", without: "net", why: "they are pure"},
 	{packages: actors + "/messages " + actors + "/changes internal/snapshot"},
 	{packages: actors + "/calls", hidden: "engine engine/core coordinator"},

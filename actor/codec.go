@@ -1,6 +1,6 @@
 package actor
 
-import "chainmail/internal/actors/host"
+import "chainmail/internal/actors/codec"
 
 // Codec encodes messages and pages. v is always a pointer. The encoding should be deterministic,
 // because a page is replicated whenever its bytes change.
@@ -16,12 +16,12 @@ var (
 	// the tag options keyasint and toarray, fields of newer schemas may not be preserved. Times are
 	// stored in UTC and must lie in the years 0 to 9999. Inside an interface, maps need string keys,
 	// and integers are decoded as int64, or as *big.Int if they do not fit.
-	CBOR Codec = host.CBOR
+	CBOR Codec = codec.CBOR
 	// JSON uses encoding/json.
-	JSON Codec = host.JSON
+	JSON Codec = codec.JSON
 	// Protobuf is for values that are proto.Messages. It encodes all others with CBOR.
-	Protobuf Codec = host.Protobuf
+	Protobuf Codec = codec.Protobuf
 	// Binary is for values that implement encoding.BinaryMarshaler and BinaryUnmarshaler. It encodes
 	// all others with CBOR.
-	Binary Codec = host.Binary
+	Binary Codec = codec.Binary
 )

@@ -9,6 +9,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
@@ -130,7 +131,7 @@ func NewUndoFunc[T any](name string, f func(ctx context.Context, stepID string, 
 	}
 	u.call = func(ctx context.Context, stepID, argument string) error {
 		var arg T
-		if err := host.DecodeUnregistered([]byte(argument), &arg); err != nil {
+		if err := codec.DecodeUnregistered([]byte(argument), &arg); err != nil {
 			panic(fmt.Errorf("the argument of %s: %w; restore its type", name, err)) // pauses the run
 		}
 		return f(ctx, stepID, arg)
@@ -164,7 +165,7 @@ func (d *definition) addUndoFunc(u *undoFunc) {
 
 // check returns an error if c cannot undo a step of the workflow d. The step's result has the given
 // type and codec.
-func (c *Compensation) check(d *definition, result reflect.Type, codec host.Codec) error {
+func (c *Compensation) check(d *definition, result reflect.Type, resultCodec codec.Codec) error {
 	switch {
 	case c.step.Kind == "":
 		return fmt.Errorf("it is the zero value; use Undo or UndoFunc.With")
@@ -174,7 +175,7 @@ func (c *Compensation) check(d *definition, result reflect.Type, codec host.Code
 		return c.err
 	case c.receiver.Message != result:
 		return fmt.Errorf("%s takes a %s, and the result is a %s", c.step.Method, c.receiver.Message, result)
-	case reflect.TypeOf(c.receiver.Type().Codec) != reflect.TypeOf(codec):
+	case reflect.TypeOf(c.receiver.Type().Codec) != reflect.TypeOf(resultCodec):
 		return fmt.Errorf("type %s has another codec than the result", c.step.Type)
 	}
 	return nil

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/codec"
 	"chainmail/rpc"
 )
 
@@ -117,7 +117,7 @@ func (t *turn) takeSignal(name string, s step) step {
 	signal, _ := t.Signals.Get(key)
 	t.Signals.Delete(key)
 	t.Run.InboxBytes -= signalSize(s.Case, signal.Value)
-	s.IsHidden = host.HasHiddenFields(t.def.signals[s.Case].send.Message)
+	s.IsHidden = codec.HasHiddenFields(t.def.signals[s.Case].send.Message)
 	t.Answers.Set(s.SignalNumber, answer{ID: signal.ID})
 	t.Run.HistoryBytes += entryOverhead
 	return t.endStep(name, s, result{Value: signal.Value})

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 )
 
@@ -331,8 +332,8 @@ func (x *replay) encodeOrPause(what string, v any) string {
 // decodeOrPause decodes the result of the named step into v, with the codec of the actor type d.
 func (x *replay) decodeOrPause(d *host.Type, name, encoded string, v any) {
 	decode := d.Decode
-	if d.Codec == host.CBOR { // no member registers the result of a Step, or the output of a Child
-		decode = host.DecodeUnregistered
+	if d.Codec == codec.CBOR { // no member registers the result of a Step, or the output of a Child
+		decode = codec.DecodeUnregistered
 	}
 	if err := decode([]byte(encoded), v); err != nil {
 		x.pause("the result of step %q: %v; restore its type, or give the step a new name", name, err)

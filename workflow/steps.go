@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chainmail/actor"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 )
 
@@ -193,7 +194,7 @@ func perform[T any](x *replay, d *host.Type, r *request) (v T, _ error) {
 			x.pause("the compensation of step %q: %v", r.name, err)
 		}
 	}
-	r.step.IsHidden = host.HasHiddenFields(reflect.TypeFor[T]())
+	r.step.IsHidden = codec.HasHiddenFields(reflect.TypeFor[T]())
 	out := x.await(r).Result
 	if out.Code != 0 {
 		return v, out.toError(d, stepLabel(r.name))

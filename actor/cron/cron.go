@@ -22,6 +22,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 )
@@ -81,7 +82,7 @@ func Schedule[Req, Resp any](ctx context.Context, a actor.Asker, name, expressio
 	j := Job{Expression: expression, Zone: zone, Type: r.Type, Key: key, Method: r.Method, Body: r.Body,
 		StartsRun: host.MethodOf(m).StartsRun()}
 	if len(j.Body) == 0 { // a zero message of Protobuf, which would count as missing
-		j.Message, err = host.MarshalJSON(&req)
+		j.Message, err = codec.MarshalJSON(&req)
 		if err != nil {
 			return err
 		}

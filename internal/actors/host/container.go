@@ -2,9 +2,13 @@ package host
 
 import (
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"reflect"
+	"sync"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 )
 
 // Container links a collection in an actor's state (an actor.Map, List or Blob) to the pages that
@@ -127,3 +131,22 @@ func copyEntries(c anyContainer, dst, src *Pages) {
 
 // Fail ends the running handler with an error, by panicking. Unlike other panics, it is not logged.
 func Fail(format string, args ...any) { panic(protocol.Errorf(protocol.AppFailed, format, args...)) }
+
+var encodableTypes sync.Map // of reflect.Type to the error of CheckEncodable, or nil
+
+// CheckEncodable returns an error if values of t cannot be encoded with CBOR, or if a field would
+// be zero after decoding. The error names the field and the remedy. Results are cached, and it is
+// safe for concurrent use.
+func CheckEncodable(t reflect.Type) error {
+	known, ok := encodableTypes.Load(t)
+	if !ok {
+		if hasContainer(t) {
+			known = fmt.Errorf("%s contains a container, which can only be a field of a state", t)
+		} else if why := codec.Problem(codec.CBOR, t); why != "" {
+			known = errors.New(why)
+		}
+		encodableTypes.Store(t, known)
+	}
+	err, _ := known.(error)
+	return err
+}

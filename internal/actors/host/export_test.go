@@ -1,10 +1,6 @@
 package host
 
-import (
-	"reflect"
-
-	"chainmail/engine/protocol"
-)
+import "chainmail/engine/protocol"
 
 // These give the tests that need package actor access to this package.
 
@@ -15,8 +11,6 @@ const (
 	DoMethod   = doMethod
 	DoneMethod = doneMethod
 )
-
-var Owned = owned
 
 func (d *Type) Load(kept protocol.Pages) (*State, error) { return d.load(kept) }
 
@@ -29,11 +23,6 @@ func (s *state) Take() ([]protocol.Change, error) { return s.takeChanges(nil) }
 func (s *state) On(kept protocol.Pages)           { s.rebase(kept) }
 func (s *state) Undo() error                      { return s.undo() }
 func (s *state) Bound(maximum int64)              { s.setMaxBytes(maximum) }
-
-// KeepUnknown returns the encoded value b of type t with the unknown fields of old.
-func KeepUnknown(c Codec, t reflect.Type, old, b []byte) []byte {
-	return mergerOf(c, t).keepUnknown(t, old, b)
-}
 
 // RunNow runs a message and waits for its outcome.
 func (h *Host) RunNow(e *protocol.Execute) *protocol.Executed {

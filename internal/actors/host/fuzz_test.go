@@ -13,6 +13,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/messages"
@@ -159,7 +160,7 @@ func FuzzCodecs(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for name, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON,
-			"binary": host.Owned(actor.Binary), "protobuf": actor.Protobuf} {
+			"binary": codec.Owned(actor.Binary), "protobuf": actor.Protobuf} {
 			before := bytes.Clone(data)
 			var v oldAddress
 			if err := c.Unmarshal(data, &v); err == nil {
@@ -174,7 +175,8 @@ func FuzzCodecs(f *testing.F) {
 				if b2, _ := c.Marshal(&again); !bytes.Equal(b, b2) {
 					t.Errorf("%s: %x is written again as %x", name, b, b2)
 				}
-				kept := host.KeepUnknown(c, reflect.TypeFor[oldAddress](), data, b)
+				typ := reflect.TypeFor[oldAddress]()
+				kept := codec.MergerOf(c, typ).KeepUnknown(typ, data, b)
 				if err := c.Unmarshal(kept, &again); err != nil {
 					t.Errorf("%s: with what is unknown it is %q, which cannot be read: %v", name, kept, err)
 				}

@@ -2,6 +2,7 @@ package host
 
 import (
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/rpc"
 )
 
@@ -23,6 +24,6 @@ func JobTarget(q *protocol.Request) (target rpc.Message, ok bool) {
 		Key    string `json:"key"`
 		Method string `json:"method"`
 	}
-	err := CBOR.Unmarshal(q.Body, &job) // if this fails, so does the handler
+	err := codec.CBOR.Unmarshal(q.Body, &job) // if this fails, so does the handler
 	return rpc.Message(job), err == nil && job.Type != ""
 }

@@ -1,18 +1,12 @@
 package host
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
-	"io"
 	"reflect"
-
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/schema"
 )
 
@@ -25,7 +19,7 @@ func (m *Method) FromJSON(text []byte) ([]byte, error) {
 	}
 	v := reflect.New(m.Message).Interface()
 	if len(text) > 0 {
-		if err := readJSON(text, v); err != nil {
+		if err := codec.ReadJSON(text, v); err != nil {
 			return nil, protocol.Errorf(protocol.AppBadBody, "%v", err)
 		}
 	}
@@ -42,7 +36,7 @@ func (m *Method) toJSON(body []byte) ([]byte, error) {
 	if err := m.decodeAnswer(body, v); err != nil {
 		return nil, err
 	}
-	return MarshalJSON(v)
+	return codec.MarshalJSON(v)
 }
 
 // AskJSON calls the actor method m with a message in JSON, and returns the answer in JSON.
@@ -64,29 +58,4 @@ func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (ans
 	}
 	answer, err = m.toJSON(r.Body)
 	return answer, m.answerError(c.Key.Name, &r, "cannot be written as JSON", err)
-}
-
-// readJSON decodes JSON. It refuses unknown fields, because a misspelt field would be lost
-// silently.
-func readJSON(raw []byte, v any) error {
-	if m, ok := unmarshalTarget(v).(proto.Message); ok {
-		return protojson.Unmarshal(raw, m)
-	}
-	r := json.NewDecoder(bytes.NewReader(raw))
-	r.DisallowUnknownFields()
-	if err := r.Decode(v); err != nil {
-		return schema.Explain(err, reflect.TypeOf(v).Elem())
-	}
-	if _, err := r.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("there is more text after the JSON value")
-	}
-	return nil
-}
-
-// MarshalJSON returns the JSON of the value that v points to, in the form that FromJSON reads.
-func MarshalJSON(v any) ([]byte, error) {
-	if m, ok := marshalSource(v).(proto.Message); ok {
-		return protojson.Marshal(m)
-	}
-	return json.Marshal(v)
 }

@@ -13,6 +13,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
@@ -87,8 +88,8 @@ func (m *Method) Ref() MethodRef { return MethodRef{m} }
 func MethodOf(m MethodDefiner) *Method { return m.method() }
 
 func (d *Type) checkSent(name, what string, t reflect.Type) {
-	switch why := d.encodingProblem(t); {
-	case hasContainer(t, nil):
+	switch why := codec.Problem(d.Codec, t); {
+	case hasContainer(t):
 		d.Fail("method %q: the %s %s contains a container, which cannot be sent", name, what, t)
 	case why != "":
 		d.Fail("method %q: the %s cannot be sent: %s", name, what, why)

@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"strings"
 	"sync"
+
+	"chainmail/internal/actors/codec"
 )
 
 // Pages is the storage of one Map, List or Blob in an actor's state: those pages of the key whose
@@ -13,9 +15,9 @@ import (
 type Pages struct {
 	read          func(name string) ([]byte, bool) // ignores the changes in dirty; nil: not attached to a state
 	each          func(prefix string) []string     // returns the names of the pages that read can return, unsorted
-	codec         Codec
+	codec         codec.Codec
 	prefix        string            // common to all names
-	merger        *fieldMerger      // preserves unknown fields of the values; nil if they cannot have any
+	merger        *codec.Merger     // preserves unknown fields of the values; nil if they cannot have any
 	elem          reflect.Type      // of the values
 	dirty         map[string][]byte // changed pages by name; nil: removed
 	maximum       int64             // maximum size of the state in bytes; 0: unknown
@@ -41,28 +43,13 @@ type Header struct {
 func detachedPages(elem reflect.Type) *Pages {
 	c, ok := losslessCodecs.Load(elem)
 	if !ok {
-		c = losslessCodec(elem)
+		c = codec.Lossless(elem)
 		losslessCodecs.Store(elem, c)
 	}
-	return &Pages{codec: c.(Codec)}
+	return &Pages{codec: c.(codec.Codec)}
 }
 
 var losslessCodecs sync.Map // of reflect.Type to Codec, because handlers make new containers often
-
-// losslessCodec returns a codec that encodes values of type elem without loss. A new container
-// needs one, because it may later be assigned to a state that uses any codec.
-func losslessCodec(elem reflect.Type) Codec {
-	switch {
-	case elem == nil:
-	case embeds(elem) && encodingProblem(CBOR, elem, nil) == "":
-		// elem may be a proto.Message only by embedding one. Protobuf would drop its other fields.
-	case encodesNatively(Protobuf, elem):
-		return Protobuf
-	case encodingProblem(CBOR, elem, nil) != "" && encodingProblem(JSON, elem, nil) == "":
-		return JSON
-	}
-	return CBOR
-}
 
 // Field returns the stored name of the state field whose entries p holds.
 func (p *Pages) Field() string { return strings.TrimSuffix(p.prefix, "/") }
@@ -99,7 +86,7 @@ func (p *Pages) Put(name string, b []byte) {
 func (p *Pages) Replace(name string, b []byte) {
 	if p.merger != nil {
 		if old, ok := p.Get(name); ok {
-			b = p.merger.keepUnknown(p.elem, old, b)
+			b = p.merger.KeepUnknown(p.elem, old, b)
 		}
 	}
 	p.Put(name, b)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/actors/codec"
 )
 
 // maxShapeDepth is the depth to which the fields of nested structs are registered. It bounds the size of
@@ -17,7 +18,7 @@ const maxShapeDepth = 6
 
 // shape collects the fields of one stored value. See membership.Field.
 type shape struct {
-	codec Codec
+	codec codec.Codec
 	of    string
 	// library is the package of a workflow or a topic, or "". Its types have no fields of the application,
 	// unless they are generic. The cluster version covers their changes.
@@ -28,8 +29,8 @@ type shape struct {
 // storedFields returns the fields of the type's state, messages and answers, for the cluster to compare
 // with those of other programs.
 func (d *Type) storedFields() []membership.Field {
-	codec := map[Codec]string{CBOR: "CBOR", JSON: "JSON", nil: "custom"}[baseCodec(d.Codec)]
-	all := append(d.stateFields(), membership.Field{Of: membership.OfCodec, Kind: codec})
+	name := map[codec.Codec]string{codec.CBOR: "CBOR", codec.JSON: "JSON", nil: "custom"}[codec.Base(d.Codec)]
+	all := append(d.stateFields(), membership.Field{Of: membership.OfCodec, Kind: name})
 	for _, m := range d.Methods() {
 		if m.IsGetter { // its answer changes with the schema version; see Method.do
 			continue
@@ -83,7 +84,7 @@ func (s *shape) add(path, kind string) {
 // addEncoded adds a value that is passed to the codec. Only the rules of CBOR and JSON are known, and
 // Protobuf has its own for changes.
 func (s *shape) addEncoded(path string, t reflect.Type) {
-	if baseCodec(s.codec) == nil || encodesNatively(s.codec, t) {
+	if codec.Base(s.codec) == nil || codec.EncodesNatively(s.codec, t) {
 		s.add(path, "custom encoding")
 		return
 	}
@@ -92,12 +93,12 @@ func (s *shape) addEncoded(path string, t reflect.Type) {
 
 // addValue adds a value and all that it contains. enclosing has the types around it.
 func (s *shape) addValue(path string, t reflect.Type, enclosing []reflect.Type) {
-	codec := baseCodec(s.codec)
+	base := codec.Base(s.codec)
 	if t.Kind() == reflect.Pointer && !slices.Contains(enclosing, t) { // it is encoded as its target
 		s.addValue(path, t.Elem(), append(enclosing, t))
 		return
 	}
-	kind := kindOf(codec, t)
+	kind := kindOf(base, t)
 	s.add(path, kind)
 	// The cluster version covers the types of the library. Its generic types may contain those of the
 	// application, so they are still visited.
@@ -109,25 +110,25 @@ func (s *shape) addValue(path string, t reflect.Type, enclosing []reflect.Type) 
 	enclosing = append(enclosing, t)
 	switch {
 	case kind == "struct":
-		fields, _ := encodedFields(codec, t)
+		fields, _ := codec.EncodedFields(base, t)
 		if path != "" {
 			path += "."
 		}
 		for name, field := range fields {
 			s.addValue(path+name, field, enclosing)
 		}
-	case kind == "list" || t.Kind() == reflect.Map && !hasOwnEncoding(codec, t):
+	case kind == "list" || t.Kind() == reflect.Map && !codec.HasOwnEncoding(base, t):
 		s.addValue(path+"[]", t.Elem(), enclosing)
 	}
 }
 
 // kindOf returns the membership.Field.Kind of a type. The width of a number counts, because the former
 // program could not decode a larger value after a rollback.
-func kindOf(c Codec, t reflect.Type) string {
+func kindOf(c codec.Codec, t reflect.Type) string {
 	switch kind := t.Kind(); {
 	case t == reflect.TypeFor[time.Time]():
 		return "time"
-	case hasOwnEncoding(c, t):
+	case codec.HasOwnEncoding(c, t):
 		return "custom encoding"
 	case kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8:
 		return "bytes"
@@ -153,9 +154,9 @@ func countStructs(types []reflect.Type) (n int) {
 // hashDeclaration returns a hash of the codec, and of the order, names, tags and types of a type's fields at
 // any depth. It changes with the encoding, unless only the code of a marshaler does. With CBOR and JSON, it
 // ignores the fields and the tags that they ignore.
-func hashDeclaration(c Codec, t reflect.Type) uint64 {
+func hashDeclaration(c codec.Codec, t reflect.Type) uint64 {
 	hash := fnv.New64a()
-	fmt.Fprintf(hash, "%T", c)
+	fmt.Fprint(hash, codec.Name(c))
 	numbers := map[reflect.Type]int{} // a type may contain itself
 	var add func(reflect.Type)
 	add = func(t reflect.Type) {
@@ -165,7 +166,7 @@ func hashDeclaration(c Codec, t reflect.Type) uint64 {
 		}
 		numbers[t] = len(numbers)
 		// The rules of such an encoding are not known, so any field and any tag may affect it.
-		isOpaque := hasOwnEncoding(baseCodec(c), t) || baseCodec(c) == nil || encodesNatively(c, t)
+		isOpaque := codec.HasOwnEncoding(codec.Base(c), t) || codec.Base(c) == nil || codec.EncodesNatively(c, t)
 		fmt.Fprintln(hash, t.Kind(), isOpaque)
 		switch t.Kind() {
 		case reflect.Struct:

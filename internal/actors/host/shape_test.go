@@ -3,6 +3,8 @@ package host
 import (
 	"reflect"
 	"testing"
+
+	"chainmail/internal/actors/codec"
 )
 
 type encodedInt int
@@ -29,8 +31,8 @@ func TestHashDeclarationChangesWithTheEncoding(t *testing.T) {
 			A int `json:",omitempty"`
 		}{},
 	} {
-		for _, codec := range []Codec{CBOR, JSON} {
-			hash := hashDeclaration(codec, reflect.TypeOf(v))
+		for _, c := range []codec.Codec{codec.CBOR, codec.JSON} {
+			hash := hashDeclaration(c, reflect.TypeOf(v))
 			if other, ok := seen[hash]; ok {
 				t.Errorf("%T has the hash of %T", v, other)
 			}
@@ -42,7 +44,27 @@ func TestHashDeclarationChangesWithTheEncoding(t *testing.T) {
 		cache string
 	}
 	_ = renamed{}.cache
-	if hashDeclaration(CBOR, reflect.TypeFor[a]()) != hashDeclaration(CBOR, reflect.TypeFor[renamed]()) {
+	if hashDeclaration(codec.CBOR, reflect.TypeFor[a]()) != hashDeclaration(codec.CBOR, reflect.TypeFor[renamed]()) {
 		t.Error("the name of a type, another tag or an unexported field changes the hash")
+	}
+}
+
+// The hash is sent with calls and stored with their outcomes. These values are those of 0.1.0.
+func TestHashDeclarationIsStable(t *testing.T) {
+	type message struct {
+		Amount int `json:"amount"`
+		Tags   map[string][]bool
+	}
+	type custom struct{ codec.Codec }
+	for c, want := range map[codec.Codec]uint64{
+		codec.CBOR:         0xb213eed7c8c7c7d4,
+		codec.JSON:         0xfd46de5cd3a1f002,
+		codec.Protobuf:     0x5120fad0580005c9,
+		codec.Binary:       0xded6bb254d7ddbf7,
+		custom{codec.JSON}: 0xf4b0e1639ea5c2f7,
+	} {
+		if got := hashDeclaration(codec.Owned(c), reflect.TypeFor[message]()); got != want {
+			t.Errorf("%T: got %#x, want %#x", c, got, want)
+		}
 	}
 }

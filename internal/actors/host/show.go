@@ -1,7 +1,6 @@
 package host
 
 import (
-	"encoding"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -10,11 +9,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"time"
 	"unicode/utf8"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/messages"
 )
@@ -201,7 +199,7 @@ func (f *ShownField) showPage(name string, t reflect.Type) (json.RawMessage, err
 	if err != nil {
 		return nil, err
 	}
-	return showValue(v), nil
+	return codec.Show(v), nil
 }
 
 // decodePage returns a pointer to the t that a page holds.
@@ -221,66 +219,15 @@ func (h *Host) ShowMessage(m *messages.Message) json.RawMessage {
 	d := h.types[m.To.Type]
 	switch {
 	case m.To.Type == kinds.KV && m.Method == kinds.Put && utf8.Valid(m.Body):
-		return showValue(reflect.ValueOf(new(string(m.Body))))
+		return codec.Show(reflect.ValueOf(new(string(m.Body))))
 	case m.To.Type == kinds.Counter:
 		if delta, err := kinds.ParseInt(m.Body); err == nil {
-			return showValue(reflect.ValueOf(&delta))
+			return codec.Show(reflect.ValueOf(&delta))
 		}
 	case d != nil && d.Method(m.Method) != nil:
 		if v := reflect.New(d.Method(m.Method).Message); d.Decode(m.Body, v.Interface()) == nil {
-			return showValue(v)
+			return codec.Show(v)
 		}
 	}
 	return nil
-}
-
-// showValue renders the value that ptr points to.
-func showValue(ptr reflect.Value) json.RawMessage {
-	text, err := MarshalJSON(ptr.Interface())
-	switch {
-	case err == nil:
-	case HasHiddenFields(ptr.Type()): // package fmt would print them
-		text, _ = json.Marshal(fmt.Sprintf("not shown: %v", err))
-	default:
-		text, _ = json.Marshal(fmt.Sprintf("%+v", ptr.Elem().Interface()))
-	}
-	return text
-}
-
-var hiddenFields sync.Map // of reflect.Type to bool
-
-// HasHiddenFields reports whether the stored form of a t may contain more than its JSON does.
-func HasHiddenFields(t reflect.Type) bool {
-	has, ok := hiddenFields.Load(t)
-	if !ok {
-		has = findHiddenField(t, map[reflect.Type]bool{reflect.TypeFor[time.Time](): true})
-		hiddenFields.Store(t, has)
-	}
-	return has.(bool)
-}
-
-func findHiddenField(t reflect.Type, seen map[reflect.Type]bool) bool {
-	if seen[t] {
-		return false
-	}
-	seen[t] = true
-	switch reflect.New(t).Interface().(type) {
-	case json.Marshaler, encoding.TextMarshaler:
-		return true
-	}
-	switch t.Kind() {
-	case reflect.Interface:
-		return true
-	case reflect.Map:
-		return findHiddenField(t.Key(), seen) || findHiddenField(t.Elem(), seen)
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return findHiddenField(t.Elem(), seen)
-	case reflect.Struct:
-		for f := range t.Fields() {
-			if f.Tag.Get("json") == "-" || findHiddenField(f.Type, seen) {
-				return true
-			}
-		}
-	}
-	return false
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 )
 
 // field describes a persisted field of an actor's state struct. It has one page, or several if it
@@ -20,9 +21,9 @@ type field struct {
 	jsonName     string // in ShowState; "" if the tag json:"-" hides it
 	index        []int  // see reflect.Value.FieldByIndex
 	isContainer  bool
-	isComparable bool         // comparing with == detects every change, see isComparable
-	merger       *fieldMerger // nil: neither it nor its values can have unknown fields
-	elem         reflect.Type // of a container's values; nil: bytes
+	isComparable bool          // comparing with == detects every change, see codec.IsComparable
+	merger       *codec.Merger // nil: neither it nor its values can have unknown fields
+	elem         reflect.Type  // of a container's values; nil: bytes
 }
 
 // maxPageName is the maximum length of a field's page name. That name is also the prefix of a
@@ -82,7 +83,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 			x.isContainer = true
 			x.elem = c.elem()
 			pageType = x.elem
-		} else if f.Type.Kind() == reflect.Struct && hasContainer(f.Type, nil) {
+		} else if f.Type.Kind() == reflect.Struct && hasContainer(f.Type) {
 			d.groups = append(d.groups, x.name)
 			if err := d.addFields(f.Type, x, seen); err != nil {
 				return err
@@ -90,17 +91,17 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 			continue
 		}
 		if pageType != nil {
-			if hasContainer(pageType, nil) { // a page cannot hold other pages
+			if hasContainer(pageType) { // a page cannot hold other pages
 				return fmt.Errorf("field %s of %s contains a container; "+
 					"containers must be fields of the state or of its nested structs", f.Name, t)
 			}
-			if why := cmp.Or(d.encodingProblem(pageType), d.ignoredPageTag(pageType)); why != "" {
+			if why := cmp.Or(codec.Problem(d.Codec, pageType), codec.IgnoredPageTag(d.Codec, pageType)); why != "" {
 				return fmt.Errorf("field %s of %s cannot be kept: %s; to leave out all of %[1]s, tag it `page:\"-\"`",
 					f.Name, t, why)
 			}
-			x.merger = mergerOf(d.Codec, pageType)
+			x.merger = codec.MergerOf(d.Codec, pageType)
 		}
-		x.isComparable = !x.isContainer && isComparable(f.Type)
+		x.isComparable = !x.isContainer && codec.IsComparable(f.Type)
 		d.plan = append(d.plan, x)
 	}
 	return nil
@@ -111,13 +112,13 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 func checkUnexported(t reflect.Type, f reflect.StructField) error {
 	const remedy = "export it or tag it `page:\"-\"`"
 	switch {
-	case hasContainer(f.Type, nil):
+	case hasContainer(f.Type):
 		return fmt.Errorf("field %s of %s is a container but not exported, so it would not be kept; %s",
 			f.Name, t, remedy)
-	case f.Anonymous && promotes(f.Type):
+	case f.Anonymous && codec.Promotes(f.Type):
 		return fmt.Errorf("%s is embedded in %s but not exported, so its fields would not be kept; %s",
 			f.Name, t, remedy)
-	case holdsData(f):
+	case codec.HoldsData(f):
 		return fmt.Errorf("field %s of %s is not exported, so it would not be kept; %s", f.Name, t, remedy)
 	}
 	return nil
@@ -136,14 +137,10 @@ func jsonName(f reflect.StructField, page string, parent field) string {
 	return cmp.Or(name, page)
 }
 
-// promotes reports whether an embedded type has exported fields.
-func promotes(t reflect.Type) bool {
-	return anyField(deref(t), func(f reflect.StructField) bool {
-		return f.IsExported() || f.Anonymous && promotes(f.Type)
-	})
-}
-
 var containerType = reflect.TypeFor[anyContainer]()
+
+// hasContainer reports whether a type is, or contains, an actor.Map, List or Blob.
+func hasContainer(t reflect.Type) bool { return codec.Contains(t, containerType) }
 
 // isOnlyContainer reports whether t can be stored as a plain Map, List or Blob: it is one, or it
 // embeds one and has no other field to persist.
@@ -153,53 +150,6 @@ func isOnlyContainer(t reflect.Type) bool {
 		isTheContainer := f.Anonymous && reflect.PointerTo(f.Type).Implements(containerType)
 		return f.IsExported() && !excluded && !isTheContainer
 	})
-}
-
-// hasContainer reports whether a type is, or contains, an actor.Map, List or Blob.
-func hasContainer(t reflect.Type, enclosing []reflect.Type) bool {
-	if slices.Contains(enclosing, t) {
-		return false
-	}
-	if reflect.PointerTo(t).Implements(containerType) {
-		return true
-	}
-	enclosing = append(enclosing, t)
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return hasContainer(t.Elem(), enclosing)
-	case reflect.Map:
-		return hasContainer(t.Elem(), enclosing) || hasContainer(t.Key(), enclosing)
-	}
-	return anyField(t, func(f reflect.StructField) bool { return hasContainer(f.Type, enclosing) })
-}
-
-// isComparable reports whether == finds every difference between two values of a type that are encoded
-// differently. It does not for types with pointers, whose targets may change, nor for floats,
-// because 0 equals -0.
-func isComparable(t reflect.Type) bool {
-	switch t.Kind() {
-	case reflect.Bool, reflect.String, reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
-		reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
-		return true
-	case reflect.Array:
-		return isComparable(t.Elem())
-	case reflect.Struct:
-		return !anyField(t, func(f reflect.StructField) bool { return !isComparable(f.Type) })
-	}
-	return false
-}
-
-// anyField reports whether t is a struct with a field that satisfies match.
-func anyField(t reflect.Type, match func(reflect.StructField) bool) bool {
-	return t.Kind() == reflect.Struct && slices.ContainsFunc(slices.Collect(t.Fields()), match)
-}
-
-// deref returns the type that t points to, or t if it is not a pointer.
-func deref(t reflect.Type) reflect.Type {
-	if t.Kind() == reflect.Pointer {
-		return t.Elem()
-	}
-	return t
 }
 
 // state is an actor's state in memory, with the pages that store it.
@@ -439,7 +389,7 @@ func (s *state) takeField(f field, v reflect.Value) (ch protocol.Change, changed
 	}
 	hasUnknown := false
 	if mayHaveUnknown && !bytes.Equal(old, b) {
-		merged := f.merger.keepUnknown(v.Type(), old, b)
+		merged := f.merger.KeepUnknown(v.Type(), old, b)
 		hasUnknown = !bytes.Equal(merged, b)
 		if s.noUnknown == nil {
 			s.noUnknown = map[string]bool{}

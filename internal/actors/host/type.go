@@ -16,6 +16,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/kinds"
 	"chainmail/rpc"
 )
@@ -25,7 +26,7 @@ import (
 type Type struct {
 	Name   string
 	State  reflect.Type
-	Codec  Codec
+	Codec  codec.Codec
 	Errors map[uint16]error
 
 	Replicas, Mailbox, SchemaVersion int
@@ -70,7 +71,7 @@ const (
 // Init fills in the defaults of an actor type and validates its definition. An error is recorded
 // in d, and TypesOf reports it later.
 func (d *Type) Init() Ref {
-	d.Codec = owned(d.Codec)
+	d.Codec = codec.Owned(d.Codec)
 	d.methods = map[string]*Method{}
 	if d.Idle == 0 && d.Run == nil { // background work has no idle timeout unless the type sets one
 		d.Idle = DefaultIdle

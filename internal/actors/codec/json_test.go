@@ -1,4 +1,4 @@
-package host
+package codec
 
 import (
 	"math"
@@ -25,7 +25,7 @@ func TestValueWithoutJSONKeepsFieldsHidden(t *testing.T) {
 		{&map[login]int{secret: 1}, "not shown"},
 		{&struct{ Any any }{secret}, "not shown"},
 	} {
-		got := string(showValue(reflect.ValueOf(c.value)))
+		got := string(Show(reflect.ValueOf(c.value)))
 		if !strings.Contains(got, c.want) || strings.Contains(got, secret.Password) {
 			t.Errorf("%T: got %s, want %q and no password", c.value, got, c.want)
 		}

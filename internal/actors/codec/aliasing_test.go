@@ -1,4 +1,4 @@
-package host
+package codec
 
 import (
 	"bytes"
@@ -16,7 +16,8 @@ func (k *aliasingValue) UnmarshalBinary(b []byte) error { k.b = b; return nil }
 // A decoded value shares no memory with its page, even if its type keeps the bytes. If a page
 // changed, its member would stop because of the wrong checksum.
 func TestReadsShareNothing(t *testing.T) {
-	for name, c := range map[string]Codec{"cbor": owned(CBOR), "json": owned(JSON), "binary": owned(Binary), "protobuf": owned(Protobuf)} {
+	for name, c := range map[string]Codec{"cbor": CBOR, "json": JSON, "binary": Binary, "protobuf": Protobuf} {
+		c = Owned(c)
 		page, err := c.Marshal(&aliasingValue{[]byte(`"kept"`)})
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)

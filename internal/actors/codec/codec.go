@@ -1,4 +1,4 @@
-package host
+package codec
 
 import (
 	"bytes"
@@ -125,10 +125,10 @@ func isPointerToPointer(v reflect.Value) bool {
 	return v.Kind() == reflect.Pointer && v.Elem().Kind() == reflect.Pointer
 }
 
-// owned wraps c, if necessary, so that encoded bytes and Go values never alias. Otherwise
+// Owned wraps c, if necessary, so that encoded bytes and Go values never alias. Otherwise
 // modifying a value could modify its page. CBOR, JSON and Protobuf already copy. Binary is
 // wrapped, because aliasing depends on the methods of the value's type. A nil c means CBOR.
-func owned(c Codec) Codec {
+func Owned(c Codec) Codec {
 	switch c.(type) {
 	case nil:
 		return CBOR
@@ -136,6 +136,20 @@ func owned(c Codec) Codec {
 		return c
 	}
 	return copying{c}
+}
+
+// Name returns the name of c, which must be a result of Owned. Hashes that members store and send
+// include it, so it must never change.
+func Name(c Codec) string {
+	switch c.(type) {
+	case cborCodec:
+		return "host.cborCodec"
+	case jsonCodec:
+		return "host.jsonCodec"
+	case protobuf:
+		return "host.protobuf"
+	}
+	return "host.copying"
 }
 
 type copying struct{ Codec }
@@ -146,3 +160,18 @@ func (c copying) Marshal(v any) ([]byte, error) {
 }
 
 func (c copying) Unmarshal(data []byte, v any) error { return c.Codec.Unmarshal(bytes.Clone(data), v) }
+
+// Lossless returns a codec that encodes values of type elem without loss. A new container
+// needs one, because it may later be assigned to a state that uses any codec.
+func Lossless(elem reflect.Type) Codec {
+	switch {
+	case elem == nil:
+	case embeds(elem) && encodingProblem(CBOR, elem, nil) == "":
+		// elem may be a proto.Message only by embedding one. Protobuf would drop its other fields.
+	case EncodesNatively(Protobuf, elem):
+		return Protobuf
+	case encodingProblem(CBOR, elem, nil) != "" && encodingProblem(JSON, elem, nil) == "":
+		return JSON
+	}
+	return CBOR
+}

@@ -1,4 +1,4 @@
-package host
+package codec
 
 import (
 	"cmp"
@@ -13,7 +13,7 @@ import (
 const maxDepth = 1000
 
 // marshalChecked encodes v and ensures that c can decode the result, because a state that cannot
-// be decoded could never be loaded again. For most types, Check has already verified this
+// be decoded could never be loaded again. For most types, Problem has already verified this
 // statically. Values with interfaces or recursive types get a depth check and a trial decode.
 func marshalChecked(c Codec, marshal func(any) ([]byte, error), v any) ([]byte, error) {
 	p := reflect.ValueOf(v)
@@ -101,7 +101,7 @@ func mayBeDeep(c Codec, t reflect.Type) bool {
 
 func isDeep(c Codec, t reflect.Type, enclosing []reflect.Type) bool {
 	switch {
-	case hasOwnEncoding(c, t):
+	case HasOwnEncoding(c, t):
 		return false
 	case t.Kind() == reflect.Interface || slices.Contains(enclosing, t):
 		return true

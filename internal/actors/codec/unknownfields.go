@@ -1,4 +1,4 @@
-package host
+package codec
 
 import (
 	"bytes"
@@ -23,9 +23,9 @@ import (
 // and the match is unambiguous. A changed element loses them, because it cannot be told apart from
 // a new element. To always preserve them, use a Map, a List or a map.
 
-// fieldMerger preserves struct fields that only a newer program knows when this one rewrites a
+// Merger preserves struct fields that only a newer program knows when this one rewrites a
 // value. It copies them from the old encoding of the value to the new one.
-type fieldMerger struct {
+type Merger struct {
 	codec Codec // CBOR or JSON
 	// These split an encoded struct, map or list into raw parts, and join the parts again.
 	split func(b []byte, parts any) error
@@ -33,8 +33,8 @@ type fieldMerger struct {
 }
 
 var (
-	cborMerger = &fieldMerger{CBOR, uniqueKeysDecoder.Unmarshal, cborEncoder.Marshal}
-	jsonMerger = &fieldMerger{JSON, json.Unmarshal, json.Marshal}
+	cborMerger = &Merger{CBOR, uniqueKeysDecoder.Unmarshal, cborEncoder.Marshal}
+	jsonMerger = &Merger{JSON, json.Unmarshal, json.Marshal}
 )
 
 // rawKey is an undecoded field name or map key, by which the parts of two encodings are matched.
@@ -74,7 +74,7 @@ var uniqueKeysDecoder = func() cbor.DecMode {
 
 // fields splits an encoded struct or map into its encoded values, by field name or key. It returns
 // nil if b is neither.
-func (f *fieldMerger) fields(b []byte) (m map[rawKey]rawValue) {
+func (f *Merger) fields(b []byte) (m map[rawKey]rawValue) {
 	if f.split(b, &m) != nil {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (f *fieldMerger) fields(b []byte) (m map[rawKey]rawValue) {
 
 // key converts the name of a struct field into the form in which the codec stores it, for looking
 // the field up in a split encoding.
-func (f *fieldMerger) key(name string) rawKey {
+func (f *Merger) key(name string) rawKey {
 	if f.codec == JSON {
 		return rawKey(name)
 	}
@@ -93,7 +93,7 @@ func (f *fieldMerger) key(name string) rawKey {
 
 // rejoin encodes a struct, map or list from its encoded elements, parts, which now include the
 // fields that only a newer program knows. Unless changed is set, it returns the old encoding b and false.
-func (f *fieldMerger) rejoin(parts any, changed bool, b []byte) ([]byte, bool) {
+func (f *Merger) rejoin(parts any, changed bool, b []byte) ([]byte, bool) {
 	if !changed {
 		return b, false
 	}
@@ -101,11 +101,11 @@ func (f *fieldMerger) rejoin(parts any, changed bool, b []byte) ([]byte, bool) {
 	return out, out != nil
 }
 
-// mergerOf returns the merger that preserves unknown struct fields when a value of type t is
+// MergerOf returns the merger that preserves unknown struct fields when a value of type t is
 // rewritten, or nil if the type or the codec needs none.
-func mergerOf(c Codec, t reflect.Type) *fieldMerger {
-	switch in := baseCodec(c); {
-	case in == nil || encodesNatively(c, t) || !hasFields(in, t, nil):
+func MergerOf(c Codec, t reflect.Type) *Merger {
+	switch in := Base(c); {
+	case in == nil || EncodesNatively(c, t) || !hasFields(in, t, nil):
 		return nil
 	case in == JSON:
 		return jsonMerger
@@ -117,7 +117,7 @@ func mergerOf(c Codec, t reflect.Type) *fieldMerger {
 // kept.
 func hasFields(c Codec, t reflect.Type, enclosing []reflect.Type) bool {
 	switch {
-	case hasOwnEncoding(c, t):
+	case HasOwnEncoding(c, t):
 		return false
 	case slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Map, reflect.Slice, reflect.Array}, t.Kind()):
 		return len(enclosing) < 8 && hasFields(c, t.Elem(), append(enclosing, t))
@@ -125,9 +125,9 @@ func hasFields(c Codec, t reflect.Type, enclosing []reflect.Type) bool {
 	return t.Kind() == reflect.Struct
 }
 
-// keepUnknown returns b, the new encoding of a value of type t, with the unknown fields of its previous
+// KeepUnknown returns b, the new encoding of a value of type t, with the unknown fields of its previous
 // encoding old added.
-func (f *fieldMerger) keepUnknown(t reflect.Type, old, b []byte) []byte {
+func (f *Merger) KeepUnknown(t reflect.Type, old, b []byte) []byte {
 	if f == nil || old == nil {
 		return b
 	}
@@ -141,7 +141,7 @@ func (f *fieldMerger) keepUnknown(t reflect.Type, old, b []byte) []byte {
 }
 
 // reencode decodes a value and encodes it again, which drops unknown fields.
-func (f *fieldMerger) reencode(t reflect.Type, old []byte) ([]byte, bool) {
+func (f *Merger) reencode(t reflect.Type, old []byte) ([]byte, bool) {
 	v := reflect.New(t)
 	if err := f.codec.Unmarshal(old, v.Interface()); err != nil {
 		return nil, false
@@ -152,12 +152,12 @@ func (f *fieldMerger) reencode(t reflect.Type, old []byte) ([]byte, bool) {
 
 // merge returns b with the unknown fields of old, and reports whether it has added any. Both encode
 // a value of type t.
-func (f *fieldMerger) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
+func (f *Merger) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
 	switch {
-	case hasOwnEncoding(f.codec, t):
+	case HasOwnEncoding(f.codec, t):
 	case t.Kind() == reflect.Struct:
 		return f.mergeStruct(t, old, b)
 	case t.Kind() == reflect.Map:
@@ -169,7 +169,7 @@ func (f *fieldMerger) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
 }
 
 // mergeStruct restores the unknown fields of a struct, and those inside its known fields.
-func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
+func (f *Merger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
 	reencoded, ok := f.reencode(t, old)
 	before := f.fields(old)
 	after := f.fields(b)
@@ -185,7 +185,7 @@ func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) 
 			changed = true
 		}
 	}
-	inside, _ := encodedFields(f.codec, t)
+	inside, _ := EncodedFields(f.codec, t)
 	for field, t := range inside {
 		name := f.key(field)
 		if before[name] == nil || after[name] == nil { // nothing to take from, or to add to
@@ -201,7 +201,7 @@ func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) 
 
 // mergeMap restores the unknown fields of a map's values, for the keys that are in both the old
 // and the new encoding. Keys with a different encoding are different keys.
-func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) {
+func (f *Merger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) {
 	before := f.fields(old)
 	after := f.fields(b)
 	changed := false
@@ -221,7 +221,7 @@ func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) 
 // known fields. A group of elements with equal known fields is restored if it occupies the same
 // positions as before. Otherwise all its old elements must have the same unknown fields, and the
 // group must not have grown, because some of its elements would then be new.
-func (f *fieldMerger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
+func (f *Merger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
 	var before, after []rawValue
 	if f.split(old, &before) != nil || f.split(b, &after) != nil {
 		return b, false
@@ -264,7 +264,7 @@ func (f *fieldMerger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool)
 
 // has reports whether the split encoding m of a struct has the named field. JSON compares the
 // names of fields without regard to case.
-func (f *fieldMerger) has(m map[rawKey]rawValue, name rawKey) bool {
+func (f *Merger) has(m map[rawKey]rawValue, name rawKey) bool {
 	if _, ok := m[name]; ok || f.codec != JSON {
 		return ok
 	}
@@ -302,12 +302,12 @@ func DecodeUnregistered(data []byte, v any) error {
 // absentField returns the name of a field, at any depth of t, that the CBOR in data does not have, or "".
 func absentField(t reflect.Type, data []byte) (name string) {
 	switch kind := t.Kind(); {
-	case data == nil || hasOwnEncoding(CBOR, t):
+	case data == nil || HasOwnEncoding(CBOR, t):
 	case kind == reflect.Pointer:
 		return absentField(t.Elem(), data)
 	case kind == reflect.Struct:
 		stored := cborMerger.fields(data) // nil for a nil pointer
-		declared, _ := encodedFields(CBOR, t)
+		declared, _ := EncodedFields(CBOR, t)
 		for _, field := range slices.Sorted(maps.Keys(declared)) {
 			value, isStored := stored[cborMerger.key(field)]
 			if !isStored && stored != nil {

@@ -1,31 +1,11 @@
-package host
+package codec
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"reflect"
 	"sync"
 )
-
-var encodableTypes sync.Map // of reflect.Type to the error of CheckEncodable, or nil
-
-// CheckEncodable returns an error if values of t cannot be encoded with CBOR, or if a field would
-// be zero after decoding. The error names the field and the remedy. Results are cached, and it is
-// safe for concurrent use.
-func CheckEncodable(t reflect.Type) error {
-	known, ok := encodableTypes.Load(t)
-	if !ok {
-		if hasContainer(t, nil) {
-			known = fmt.Errorf("%s contains a container, which can only be a field of a state", t)
-		} else if why := (&Type{Codec: CBOR}).encodingProblem(t); why != "" {
-			known = errors.New(why)
-		}
-		encodableTypes.Store(t, known)
-	}
-	err, _ := known.(error)
-	return err
-}
 
 var lostFields sync.Map // of codecType to the result of lostField
 
@@ -46,7 +26,7 @@ type fieldCheck func(c Codec, in reflect.Type, f reflect.StructField) string
 // fieldProblem applies check to the fields of all structs that c visits when it encodes a t, and
 // returns the first problem.
 func fieldProblem(c Codec, t reflect.Type, seen map[reflect.Type]bool, check fieldCheck) string {
-	if seen[t] || hasOwnEncoding(c, t) { // checked already, or c does not visit its fields
+	if seen[t] || HasOwnEncoding(c, t) { // checked already, or c does not visit its fields
 		return ""
 	}
 	seen[t] = true
@@ -78,7 +58,7 @@ func whyLost(c Codec, in reflect.Type, f reflect.StructField) string {
 	isGenerated := implements(in, protoMessageType) && !embeds(in) // protoc adds caches, and nobody can tag them
 	isEmbeddedStruct := f.Anonymous && deref(f.Type).Kind() == reflect.Struct
 	switch {
-	case isDeclared || isGenerated || !holdsData(f):
+	case isDeclared || isGenerated || !HoldsData(f):
 	case !f.IsExported() && !isEmbeddedStruct:
 		return "is not exported, so it would become zero; export it, or tag it `page:\"-\"` if that is intended"
 	case tagOf(c, f) == "-" && c == JSON:
@@ -91,9 +71,9 @@ func whyLost(c Codec, in reflect.Type, f reflect.StructField) string {
 	return ""
 }
 
-// holdsData reports whether a program could expect the value of a field to be stored. That is not
+// HoldsData reports whether a program could expect the value of a field to be stored. That is not
 // so for padding, functions, channels and locks.
-func holdsData(f reflect.StructField) bool {
+func HoldsData(f reflect.StructField) bool {
 	switch deref(f.Type) {
 	case reflect.TypeFor[sync.Mutex](), reflect.TypeFor[sync.RWMutex]():
 		return false
@@ -101,11 +81,11 @@ func holdsData(f reflect.StructField) bool {
 	return f.Name != "_" && f.Type.Size() > 0 && f.Type.Kind() != reflect.Func && f.Type.Kind() != reflect.Chan
 }
 
-// ignoredPageTag describes a field inside a page of type t that would be stored in spite of its tag
+// IgnoredPageTag describes a field inside a page of type t that would be stored in spite of its tag
 // page:"-", which codecs do not know. It returns "" if there is none.
-func (d *Type) ignoredPageTag(t reflect.Type) string {
-	c := baseCodec(d.Codec)
-	if c == nil || encodesNatively(d.Codec, t) {
+func IgnoredPageTag(codec Codec, t reflect.Type) string {
+	c := Base(codec)
+	if c == nil || EncodesNatively(codec, t) {
 		return ""
 	}
 	return fieldProblem(c, t, map[reflect.Type]bool{}, func(c Codec, _ reflect.Type, f reflect.StructField) string {

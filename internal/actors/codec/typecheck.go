@@ -1,4 +1,4 @@
-package host
+package codec
 
 import (
 	"cmp"
@@ -39,8 +39,8 @@ func encodesItself(c Codec, t reflect.Type) bool {
 	return writesBinary(t) || implements(t, reflect.TypeFor[cbor.Marshaler]())
 }
 
-// hasOwnEncoding reports whether a type both encodes and decodes itself with CBOR or JSON.
-func hasOwnEncoding(c Codec, t reflect.Type) bool {
+// HasOwnEncoding reports whether a type both encodes and decodes itself with CBOR or JSON.
+func HasOwnEncoding(c Codec, t reflect.Type) bool {
 	if c == JSON {
 		return encodesItself(c, t) &&
 			implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
@@ -53,9 +53,9 @@ func hasOwnEncoding(c Codec, t reflect.Type) bool {
 	return writesBinary(t) && readsBinary(t) || t == reflect.TypeFor[big.Int]()
 }
 
-// baseCodec returns the codec that c uses for ordinary Go values: JSON for JSON, and CBOR for CBOR and
+// Base returns the codec that c uses for ordinary Go values: JSON for JSON, and CBOR for CBOR and
 // as the fallback of Protobuf and Binary. It returns nil for a custom codec.
-func baseCodec(c Codec) Codec {
+func Base(c Codec) Codec {
 	switch c := c.(type) {
 	case jsonCodec:
 		return c
@@ -69,9 +69,9 @@ func baseCodec(c Codec) Codec {
 	return nil
 }
 
-// encodesNatively reports whether c is Protobuf or Binary and encodes t natively, without falling back to
+// EncodesNatively reports whether c is Protobuf or Binary and encodes t natively, without falling back to
 // CBOR.
-func encodesNatively(c Codec, t reflect.Type) bool {
+func EncodesNatively(c Codec, t reflect.Type) bool {
 	t = deref(t)
 	if isBinaryCodec(c) {
 		return writesBinary(t) && readsBinary(t)
@@ -79,7 +79,7 @@ func encodesNatively(c Codec, t reflect.Type) bool {
 	return c == Protobuf && implements(t, protoMessageType)
 }
 
-// isBinaryCodec reports whether c is Binary, in the wrapper that a Type gives it.
+// isBinaryCodec reports whether c is Binary, in the wrapper that Owned gives it.
 func isBinaryCodec(c Codec) bool {
 	wrapper, ok := c.(copying)
 	return ok && wrapper.Codec == Binary
@@ -96,8 +96,8 @@ func encodingProblem(c Codec, t reflect.Type, enclosing []reflect.Type) string {
 	switch {
 	case slices.Contains(enclosing, t): // a recursive type, which a caller is checking already
 		return ""
-	case hasOwnEncoding(c, t): // its methods are trusted, unless they are an embedded field's
-		return shadowedFields(c, t, hasOwnEncoding)
+	case HasOwnEncoding(c, t): // its methods are trusted, unless they are an embedded field's
+		return shadowedFields(c, t, HasOwnEncoding)
 	case c == JSON && encodesItself(c, t):
 		return fmt.Sprintf("%s encodes itself as JSON but cannot decode it; add UnmarshalJSON or UnmarshalText", t)
 	case encodesItself(c, t):
@@ -148,17 +148,17 @@ func structProblem(c Codec, t reflect.Type, enclosing []reflect.Type) string {
 		}
 		return fmt.Sprintf("%s has no exported fields, so nothing of it would be encoded%s", t, hint)
 	}
-	if _, duplicate := encodedFields(c, t); duplicate != "" {
+	if _, duplicate := EncodedFields(c, t); duplicate != "" {
 		return fmt.Sprintf("two fields of %s are encoded as %q, so one would be lost; give one another name",
 			t, duplicate)
 	}
 	return ""
 }
 
-// encodedFields returns the types of a struct's fields by their encoded names. As in Go, a field
+// EncodedFields returns the types of a struct's fields by their encoded names. As in Go, a field
 // shadows those that are embedded more deeply. duplicate is a name shared by two fields at any
 // depth, or "". A codec would drop one or both of those fields.
-func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, duplicate string) {
+func EncodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, duplicate string) {
 	fields = map[string]reflect.Type{}
 	seen := map[reflect.Type]bool{}
 	// The walk is breadth-first, so a field gets its name before those that it shadows.
@@ -221,17 +221,17 @@ func isEncoded(c Codec, f reflect.StructField) bool {
 	return (f.IsExported() || f.Anonymous) && tagOf(c, f) != "-"
 }
 
-// encodingProblem returns why t cannot be encoded with this actor type's codec, or "" if it can. Types are
-// not checked for a custom codec, whose rules this package does not know.
-func (d *Type) encodingProblem(t reflect.Type) string {
-	c := baseCodec(d.Codec)
+// Problem returns why t cannot be encoded with codec, or "" if it can. Types are not checked
+// for a custom codec, whose rules this package does not know.
+func Problem(codec Codec, t reflect.Type) string {
+	c := Base(codec)
 	target := deref(t)
 	switch {
 	case c == nil:
 		return ""
-	case encodesNatively(d.Codec, t):
-		return shadowedFields(d.Codec, target, encodesNatively)
-	case isBinaryCodec(d.Codec) && writesBinary(target) != readsBinary(target):
+	case EncodesNatively(codec, t):
+		return shadowedFields(codec, target, EncodesNatively)
+	case isBinaryCodec(codec) && writesBinary(target) != readsBinary(target):
 		return fmt.Sprintf("%s has only one of MarshalBinary and UnmarshalBinary; both are needed", target)
 	}
 	return cmp.Or(encodingProblem(c, t, nil), lostField(c, t))

@@ -1,0 +1,94 @@
+package codec
+
+import (
+	"bytes"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"chainmail/internal/actors/schema"
+)
+
+// ReadJSON decodes JSON. It refuses unknown fields, because a misspelt field would be lost
+// silently.
+func ReadJSON(raw []byte, v any) error {
+	if m, ok := unmarshalTarget(v).(proto.Message); ok {
+		return protojson.Unmarshal(raw, m)
+	}
+	r := json.NewDecoder(bytes.NewReader(raw))
+	r.DisallowUnknownFields()
+	if err := r.Decode(v); err != nil {
+		return schema.Explain(err, reflect.TypeOf(v).Elem())
+	}
+	if _, err := r.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("there is more text after the JSON value")
+	}
+	return nil
+}
+
+// MarshalJSON returns the JSON of the value that v points to, in the form that ReadJSON reads.
+func MarshalJSON(v any) ([]byte, error) {
+	if m, ok := marshalSource(v).(proto.Message); ok {
+		return protojson.Marshal(m)
+	}
+	return json.Marshal(v)
+}
+
+// Show renders the value that ptr points to.
+func Show(ptr reflect.Value) json.RawMessage {
+	text, err := MarshalJSON(ptr.Interface())
+	switch {
+	case err == nil:
+	case HasHiddenFields(ptr.Type()): // package fmt would print them
+		text, _ = json.Marshal(fmt.Sprintf("not shown: %v", err))
+	default:
+		text, _ = json.Marshal(fmt.Sprintf("%+v", ptr.Elem().Interface()))
+	}
+	return text
+}
+
+var hiddenFields sync.Map // of reflect.Type to bool
+
+// HasHiddenFields reports whether the stored form of a t may contain more than its JSON does.
+func HasHiddenFields(t reflect.Type) bool {
+	has, ok := hiddenFields.Load(t)
+	if !ok {
+		has = findHiddenField(t, map[reflect.Type]bool{reflect.TypeFor[time.Time](): true})
+		hiddenFields.Store(t, has)
+	}
+	return has.(bool)
+}
+
+func findHiddenField(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return false
+	}
+	seen[t] = true
+	switch reflect.New(t).Interface().(type) {
+	case json.Marshaler, encoding.TextMarshaler:
+		return true
+	}
+	switch t.Kind() {
+	case reflect.Interface:
+		return true
+	case reflect.Map:
+		return findHiddenField(t.Key(), seen) || findHiddenField(t.Elem(), seen)
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return findHiddenField(t.Elem(), seen)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if f.Tag.Get("json") == "-" || findHiddenField(f.Type, seen) {
+				return true
+			}
+		}
+	}
+	return false
+}
