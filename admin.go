@@ -6,10 +6,6 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
-	"chainmail/internal/actors/kinds"
-	"chainmail/internal/scan"
 	"chainmail/internal/status"
 )
 
@@ -112,20 +108,6 @@ type Admin interface {
 	Indexes(ctx context.Context) []admin.IndexStatus
 	// Messages returns the interface to durable messages.
 	Messages() Messages
-	// BeginSnapshot returns a value for admin.SnapshotQuery. It needs a Raft leader. Until EndSnapshot, or
-	// for 24 hours at most, each key that exchanges durable messages keeps a copy of its earlier state. Up to
-	// four snapshots can run at once; one more ends the oldest.
-	BeginSnapshot(ctx context.Context) (uint64, error)
-	// ReadSnapshot returns the next page of a snapshot. Any member can read any page. The pages have
-	// every key that exists throughout. It fails with rpc.ErrUnavailable if too few replicas answer,
-	// and with rpc.ErrRejected if the snapshot has ended.
-	ReadSnapshot(ctx context.Context, q admin.SnapshotQuery) (admin.SnapshotPage, error)
-	// EndSnapshot frees the earlier states. It does nothing if the snapshot has ended.
-	EndSnapshot(ctx context.Context, snapshot uint64) error
-	// Restore sets the state of a key to pages from ReadSnapshot, or from a list with Backup. It works
-	// in any cluster that has the key's type. The owner commits the pages like any other write. Unless
-	// overwrite is true, a key that already has a state is left unchanged. See also Messages.Pause.
-	Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool) (admin.Restored, error)
 
 	// PlanLoss is a dry run of DeclareLost: it returns what would be given up. It estimates the number
 	// of keys from the counts that the other members report.
@@ -146,35 +128,24 @@ type Admin interface {
 	// SetLimits replaces the limits of this member. Nothing is evicted when a limit is lowered: only
 	// new messages, connections and writes are refused.
 	SetLimits(l Limits) error
-	// Crash stops the member as a crash would. Running calls are not finished, and no keys are handed
-	// over. The other members take over its keys as soon as they notice.
-	Crash() error
 }
 
 // operator is the Admin of a Node, through which operators inspect and repair the cluster. It
 // forwards each call to a component of the member.
 type operator struct {
 	*status.Reporter
-	*scan.Scanner
 	n *parts
 }
 
 func (o operator) Ready(ctx context.Context) []admin.Check { return o.n.self.Ready(ctx) }
 func (o operator) Limits() Limits                          { return *o.n.limits.Load() }
 func (o operator) Incarnation() uint64                     { return o.n.self.Incarnation }
-func (o operator) Crash() error                            { return o.n.close(false) }
 
 func (o operator) Conflicts() (out []admin.Conflict) {
 	for _, c := range o.n.transport.Conflicts() {
 		out = append(out, admin.Conflict{Member: c.Member, Address: c.Address, ClusterID: c.ClusterID, Own: c.Own, Text: c.Error()})
 	}
 	return out
-}
-
-func (o operator) Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool) (admin.Restored, error) {
-	c := calls.Call{Request: protocol.Request{Key: protocol.Key{Type: typ, Name: key}}}
-	r, err := calls.Restore(ctx, o.n.caller, c, pages, kinds.RestoreOptions{Overwrite: overwrite})
-	return admin.Restored(r), err
 }
 
 func (o operator) DeclareLost(ctx context.Context, q admin.LossRequest) (admin.Loss, error) {

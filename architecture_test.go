@@ -39,7 +39,7 @@ const (
 var layers = []layer{
 	{packages: "internal/binenc internal/budget internal/descriptors internal/detector internal/logging internal/dns internal/plural " +
 		"internal/msgpack internal/syncx internal/watchdog rpc"},
-	{packages: "internal/peer"},
+	{packages: "internal/peer internal/machine internal/raw"},
 	{packages: "ring", without: "* net", why: "the ring is pure, and knows nobody"},
 	{packages: "transport", without: "rpc ring internal/peer " + raftAndStores, why: "it moves bytes"},
 	{packages: "internal/view internal/disk"},

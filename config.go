@@ -27,6 +27,7 @@ import (
 	"chainmail/internal/disk"
 	"chainmail/internal/dns"
 	"chainmail/internal/logging"
+	"chainmail/internal/machine"
 	"chainmail/internal/pki"
 	"chainmail/ring"
 	"chainmail/rpc"
@@ -88,13 +89,6 @@ type Config struct {
 	// sent none.
 	AllowClient func(certificate, token string) (may func(typ, method string) bool)
 
-	// The member's interfaces to its machine. Tests replace them to inject faults; see package
-	// chainmailtest.
-	Network Network // default: TCP
-	Clock   Clock   // default: time.Now
-	Disk    Disk    // default: writes are made directly
-	Memory  Memory  // default: the memory of the process, and Limits.Memory
-
 	// Logger receives the member's log output. Its handler decides which levels are logged. The
 	// attribute "logger" names the component. By default, nothing is logged.
 	Logger *slog.Logger
@@ -114,7 +108,12 @@ type Config struct {
 	// Workers is the number of goroutines that run the replication protocol. The default is half of
 	// GOMAXPROCS, but at least 1.
 	Workers int
+
+	seams
 }
+
+// Config embeds seams, so that the tests of this module can inject faults through machine.Of.
+type seams = machine.Handle
 
 // Span is a tracing span for one phase in the processing of a message. Name is one of:
 //
@@ -132,36 +131,7 @@ type Span struct {
 	Began, Ended time.Time
 }
 
-// Network opens the connections that carry all traffic between members. Addresses are host:port,
-// and Dial has to look up their names.
-// Package chainmailtest has an in-memory Network with fault injection.
-type Network interface {
-	Listen(ctx context.Context, addr string) (net.Listener, error)
-	Dial(ctx context.Context, addr string) (net.Conn, error)
-}
-
-// Clock is the clock on which a member measures its deadlines and leases. It may be skewed and may
-// drift, but it must not go backwards.
-//
-// Reminders, TTLs and workflows go by the same clock, unless it also has a method Wall() time.Time. That time
-// may jump.
-type Clock interface{ Now() time.Time }
-
-// Disk wraps the durable writes of a member, for example to measure, throttle or fail them. file is
-// "copies" for the store of copies and "raft" for the Raft log. Write calls write at most once. If it
-// returns an error, the member stops. It must be safe for concurrent use.
-//
-// If it also has a method Space() (free, capacity uint64), the member takes these numbers of bytes
-// instead of those of the file system of DataDir, for example to observe a quota.
-type Disk interface {
-	Write(file string, write func() error) error
-}
-
-// Memory reports the memory usage of the process and its limit, in bytes. A limit of 0 means none. The
-// member calls Usage ten times a second, and refuses new calls while usage is 90% of the limit or more.
-type Memory interface{ Usage() (used, limit uint64) }
-
-// tcp is the default Network, which connects members over the operating system's TCP.
+// tcp is the default machine.Network, which connects members over the operating system's TCP.
 type tcp struct{ *dns.Dialer }
 
 func (tcp) Listen(ctx context.Context, addr string) (net.Listener, error) {
@@ -180,10 +150,7 @@ type Membership struct {
 type Raft struct {
 	Heartbeat   time.Duration // heartbeat timeout, and also the election timeout; default 2 s
 	SkipEntries []uint64      // indexes of log entries to skip; the same on all members
-	raftTuning
 }
-
-type raftTuning = coordinator.Tuning
 
 // MaxMessage is the maximum size in bytes of a message, an answer, or a key's state. No member can
 // be configured to allow more.

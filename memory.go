@@ -111,9 +111,9 @@ func setBudget(b *budget.Budget, l Limits, memory int64) (poolBytes int) {
 // the member's limits. It returns the result, which the caller must pass to the open components.
 func (n *parts) adoptLimits(l Limits) Limits {
 	l = l.complete()
-	// Config.Memory replaces the memory of the process in tests, so the Go runtime's limit stays as it
+	// machine.Memory replaces the memory of the process in tests, so the Go runtime's limit stays as it
 	// is. A closed member has given that limit back, and must not set it again.
-	if n.cfg.Memory == nil && n.ctx.Err() == nil {
+	if n.machine.Memory == nil && n.ctx.Err() == nil {
 		// A limit from GOMEMLIMIT or the program takes precedence over that of the cgroup.
 		if l.Memory == 0 && watchdog.ProgramLimit() == 0 {
 			l.Memory = watchdog.CgroupLimit()
@@ -161,8 +161,8 @@ func (n *parts) checkNewMemory(bytes int64) error {
 
 // memoryLimit returns the bytes that the member may use with the limits l, or 0 for no limit.
 func (n *parts) memoryLimit(l Limits) int64 {
-	if n.cfg.Memory != nil {
-		_, limit := n.cfg.Memory.Usage()
+	if n.machine.Memory != nil {
+		_, limit := n.machine.Memory.Usage()
 		return int64(limit)
 	}
 	return cmp.Or(l.Memory, watchdog.ProgramLimit())

@@ -3,14 +3,13 @@ package chainmail
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"chainmail/admin"
-	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/messages"
+	"chainmail/internal/raw"
 	"chainmail/internal/scan"
 )
 
@@ -64,13 +63,13 @@ func (d delivery) ask(ctx context.Context, shown string, q protocol.Request) err
 }
 
 func (d delivery) Pause(ctx context.Context) error {
-	if _, err := d.control(ctx, membership.DeliveryCommand{Pause: true}); err != nil {
+	if err := d.n.self.ControlDelivery(ctx, membership.DeliveryCommand{Pause: true}); err != nil {
 		return err
 	}
 	// A listing ends when a majority of each replica set has this member's placement. An owner that does
 	// not know of the pause cannot commit from then on.
 	for _, typ := range scan.StoredTypes(d.n.coord.Placement()) {
-		if _, err := d.n.scanner.List(ctx, admin.ListQuery{Type: typ}); err != nil {
+		if _, err := d.n.scanner.List(ctx, raw.ListQuery{Type: typ}); err != nil {
 			return fmt.Errorf("wait until all keys have paused: %w", err)
 		}
 	}
@@ -78,40 +77,5 @@ func (d delivery) Pause(ctx context.Context) error {
 }
 
 func (d delivery) Resume(ctx context.Context) error {
-	_, err := d.control(ctx, membership.DeliveryCommand{Resume: true})
-	return err
-}
-
-// control pauses or resumes the delivery of durable messages, or begins or ends a snapshot, as cmd
-// says. It waits until this member's placement reflects that, and returns the placement.
-func (d delivery) control(ctx context.Context, cmd membership.DeliveryCommand) (*membership.Placement, error) {
-	version, err := d.n.coord.ControlDelivery(ctx, cmd)
-	if err == nil {
-		err = d.n.coord.Await(ctx, func(p *membership.Placement) bool { return p.Version >= version })
-	}
-	return d.n.coord.Placement(), err
-}
-
-func (o operator) BeginSnapshot(ctx context.Context) (uint64, error) {
-	id := coordinator.NewKey()
-	p, err := delivery{o.n}.control(ctx, membership.DeliveryCommand{BeginSnapshot: id})
-	if err != nil {
-		return 0, err
-	}
-	if s, ok := p.Delivery.Snapshot(id); ok {
-		return s.Version, nil
-	}
-	return 0, fmt.Errorf("%w: too many snapshots have begun at version %d; try again", ErrRefused, p.Version)
-}
-
-func (o operator) EndSnapshot(ctx context.Context, snapshot uint64) error {
-	if err := o.n.coord.Await(ctx, func(p *membership.Placement) bool { return p.Version >= snapshot }); err != nil {
-		return err
-	}
-	running := o.n.coord.Placement().Delivery.Snapshots
-	if i := slices.IndexFunc(running, func(s membership.RunningSnapshot) bool { return s.Version == snapshot }); i >= 0 {
-		_, err := delivery{o.n}.control(ctx, membership.DeliveryCommand{EndSnapshot: running[i].ID})
-		return err
-	}
-	return nil
+	return d.n.self.ControlDelivery(ctx, membership.DeliveryCommand{Resume: true})
 }

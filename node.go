@@ -77,18 +77,8 @@ func (n *Node) KV() kv.Client { return kv.New(n) }
 // Counter returns the client of the built-in actor type counter, which holds a sum for each key.
 func (n *Node) Counter() counter.Client { return counter.New(n) }
 
-// List returns one page of the keys of a type, with their raw states, sorted by key. For typed states,
-// use actor.Type.List.
-//
-// List never silently omits a key. If a majority of the replicas of some keys does not answer, List
-// retries until ctx ends, or for 5 s if ctx has no deadline, and then fails with rpc.ErrUnavailable.
-// Each state is one that a read of the key could have returned during the call.
-func (n *Node) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error) {
-	return n.parts.scanner.List(ctx, q)
-}
-
 // Admin returns the operator's interface to this member.
-func (n *Node) Admin() Admin { return operator{n.parts.reporter, n.parts.scanner, n.parts} }
+func (n *Node) Admin() Admin { return operator{n.parts.reporter, n.parts} }
 
 // Coordinator returns the interface through which the members of the cluster are changed.
 func (n *Node) Coordinator() Coordinator { return memberChanges{n.parts.coord, n.parts.reporter} }

@@ -26,6 +26,7 @@ import (
 	"chainmail/internal/descriptors"
 	"chainmail/internal/dns"
 	"chainmail/internal/logging"
+	"chainmail/internal/machine"
 	"chainmail/internal/member"
 	"chainmail/internal/pki"
 	"chainmail/internal/scan"
@@ -51,7 +52,8 @@ type parts struct {
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
-	dialer    *dns.Dialer    // nil if the application has set Config.Network
+	machine   machine.Machine
+	dialer    *dns.Dialer    // nil if a test has replaced the network
 	tls       *transport.TLS // nil: without TLS
 	revoked   *pki.Revoked
 	transport *transport.Transport
@@ -73,14 +75,15 @@ type parts struct {
 
 func newParts(id string, cfg Config) *parts {
 	n := &parts{cfg: cfg, id: id, log: logging.Sampled(logging.New(cfg.Logger)), closed: make(chan struct{})}
-	n.watch.Disk = cfg.Disk
-	if cfg.Network == nil {
+	n.machine = *machine.Of(&cfg)
+	n.watch.Disk = n.machine.Disk
+	if n.machine.Network == nil {
 		n.dialer = dns.NewDialer(0)
-		n.cfg.Network = tcp{n.dialer}
+		n.machine.Network = tcp{n.dialer}
 	}
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.caller = &calls.Caller{Self: id, Closed: n.ctx, Outgoing: cfg.Outgoing, Memory: &watchdog.Saver{Member: id, Logger: n.log}}
-	n.caller.Memory.Source = cfg.Memory
+	n.caller.Memory.Source = n.machine.Memory
 	n.changes.Account = &n.caller.Budget.Changes
 	n.cfg.Limits = n.adoptLimits(cfg.Limits)
 	return n
@@ -150,6 +153,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 func (n *parts) run() {
 	n.self.Start(n.ctx, member.Parts{Coordinator: n.coord, Engine: n.engine, Host: n.host, Caller: n.caller, Reporter: n.reporter,
 		Scanner: n.scanner, Watch: &n.watch, Store: n.store, Changes: &n.changes,
+		Crash:       func() error { return n.close(false) },
 		AllowClient: n.cfg.AllowClient, OnRemoved: n.cfg.OnRemoved})
 	n.wg.Go(func() { n.revoked.Follow(n.ctx, n.transport.DropRevoked) })
 	n.wg.Go(func() { n.host.MigrateIdle(n.ctx, n.engine) })
@@ -227,7 +231,7 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 	if err != nil {
 		return err
 	}
-	l, err := n.cfg.Network.Listen(ctx, n.cfg.BindAddr)
+	l, err := n.machine.Network.Listen(ctx, n.cfg.BindAddr)
 	if err != nil {
 		return err
 	}
@@ -239,7 +243,8 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 		l.Close()
 		return err
 	}
-	tc := transport.Config{Listener: l, Dial: n.cfg.Network.Dial, TLS: n.tls, Renew: n.cfg.TLS.MaxConnectionAge, Revoked: n.revoked.Check,
+	tc := transport.Config{Listener: l, Dial: n.machine.Network.Dial, TLS: n.tls, Renew: n.cfg.TLS.MaxConnectionAge,
+		Revoked:     n.revoked.Check,
 		ClusterKeys: n.cfg.ClusterKeys, Limits: n.cfg.Limits.transport(), Budget: &n.caller.Budget}
 	if may := n.cfg.AllowClient; may != nil {
 		// Clients may then connect without a certificate, so the transport limits a connection until a
@@ -295,7 +300,8 @@ func (n *parts) openCoordinator() (err error) {
 		Peers: n.self, Node: n.self, Inspector: n.self,
 		BootstrapExpect: c.BootstrapExpect, RetryJoin: c.RetryJoin,
 		MaxVoters: c.Membership.MaxVoters, DownAfter: c.Membership.DownAfter, RemoveDownAfter: max(c.Membership.RemoveDownAfter, 0),
-		Raft:   coordinator.Raft{Heartbeat: c.Raft.Heartbeat, SkipEntries: c.Raft.SkipEntries, Tuning: c.Raft.raftTuning},
+		Raft: coordinator.Raft{Heartbeat: c.Raft.Heartbeat, SkipEntries: c.Raft.SkipEntries,
+			CommitTimeout: n.machine.RaftCommitTimeout},
 		Logger: n.log, Watch: &n.watch,
 	})
 	return err
@@ -310,7 +316,7 @@ func (n *parts) openEngine(start store.Start) (err error) {
 			Types: host.CoreTypes(n.host.Types()), Limits: n.coreLimits(n.cfg.Limits), Budget: &n.caller.Budget,
 			Durable: n.cfg.Store != StoreMemory},
 		Saved: start.Saved, Store: watchedStore{n.store, n}, Runner: n.host, Cluster: n.self, Watch: &n.watch, Logger: n.log,
-		Clock: n.cfg.Clock, Workers: n.cfg.Workers, Committed: n.changes.Publish,
+		Clock: n.machine.Clock, Workers: n.cfg.Workers, Committed: n.changes.Publish,
 	}
 	if f := n.cfg.Spans; f != nil {
 		ec.Core.Spans = true
@@ -337,7 +343,7 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 		if pebble.UsesCHeap {
 			n.caller.Memory.Process.Reserve(int64(cache.Limit()))
 		}
-		quota, _ := n.cfg.Disk.(pebble.Quota)
+		quota, _ := n.machine.Disk.(pebble.Quota)
 		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id,
 			MemoryBytes: int64(cache.Limit()), OpenFiles: descriptors.Current().Store, Logger: n.log.Named("store"), Quota: quota})
 	case StorePostgres:
@@ -359,7 +365,7 @@ func (s watchedStore) Begin(ctx context.Context, puts []protocol.Put, placement 
 	if s.n.cfg.Store == StoreMemory {
 		return s.Store.Begin(ctx, puts, placement)
 	}
-	if s.n.cfg.Disk != nil { // it must be able to delay or refuse the whole write
+	if s.n.machine.Disk != nil { // it must be able to delay or refuse the whole write
 		puts = slices.Clone(puts)
 		write := func() error { return s.Apply(ctx, puts, placement) }
 		return func() error { return s.n.watch.Write("copies", member.CopiesWrite, write) }, nil

@@ -11,8 +11,9 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 )
 
@@ -89,7 +90,7 @@ func marked(t *testing.T, c *chainmailtest.Cluster, typ, key string) (bool, map[
 	t.Helper()
 	n := c.Any()
 	for _, m := range n.Admin().Members(t.Context()) {
-		p, err := n.List(t.Context(), admin.ListQuery{Type: typ, Member: m.ID, Prefix: key, Limit: 1})
+		p, err := member.Of(n).List(t.Context(), raw.ListQuery{Type: typ, Member: m.ID, Prefix: key, Limit: 1})
 		if err == nil && len(p.Items) == 1 && p.Items[0].Key == key {
 			_, ok := p.Items[0].Pages["@active"]
 			return ok, p.Items[0].Pages

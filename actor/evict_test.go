@@ -10,6 +10,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 )
 
@@ -34,7 +35,7 @@ func TestEvictionLosesNoWork(t *testing.T) {
 		return 0, actor.Remind(ctx, "r", time.Now().Add(10*time.Second), 10*time.Second, ring, actor.None{})
 	})
 	testenv.VirtualTime(t, func(t *testing.T) {
-		tiny := func(_ int, c *chainmail.Config) { c.Memory = testenv.TinyMemory{} }
+		tiny := func(_ int, c *chainmail.Config) { machine.Of(c).Memory = testenv.TinyMemory{} }
 		n := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}, Config: tiny}).Node(0)
 		ctx := within(t, time.Hour)
 		must(begin.Ask(ctx, n, "timer", actor.None{}))

@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -48,7 +50,8 @@ func newWallets(o actor.Options[wallet]) *wallets {
 func (w *wallets) wantExists(t *testing.T, c *chainmailtest.Cluster, key string, want bool, when string) {
 	t.Helper()
 	watched := !must(testenv.First(w.Watch(t.Context(), c, key))).Deleted
-	listed := len(must(c.Any().List(t.Context(), admin.ListQuery{Type: "wallet", Prefix: key, Limit: 1})).Items) > 0
+	listed := len(must(member.Of(c.Any()).List(t.Context(),
+		raw.ListQuery{Type: "wallet", Prefix: key, Limit: 1})).Items) > 0
 	if watched != want || listed != want {
 		t.Errorf("%s: got exists %t for a watcher and %t for a list, want %t", when, watched, listed, want)
 	}
@@ -68,15 +71,15 @@ func TestZeroStateExists(t *testing.T) {
 		w.wantExists(t, c, "new", true, "after a first write of zero")
 
 		must(w.set.Ask(ctx, c, "emptied", 100))
-		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "wallet", Limit: 10, Backup: true})).Items[0]
+		saved := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "wallet", Limit: 10, Backup: true})).Items[0]
 		must(w.set.Ask(ctx, c, "emptied", 0))
 		time.Sleep(time.Minute) // a key without a state would be forgotten by now
 		w.wantExists(t, c, "emptied", true, "after a write of zero")
-		if got := must(c.Any().Admin().Restore(ctx, "wallet", "emptied", saved.Pages, false)); got != admin.RestoreKept {
+		if got := must(member.Of(c.Any()).Restore(ctx, "wallet", "emptied", saved.Pages, false)); got != kinds.Kept {
 			t.Errorf("restore without overwrite: got result %d, want the newer state to be kept", got)
 		}
 		must(w.set.Ask(ctx, c, "emptied", 100))
-		if got := must(c.Any().Admin().Restore(ctx, "wallet", "emptied", saved.Pages, false)); got != admin.RestoreSame {
+		if got := must(member.Of(c.Any()).Restore(ctx, "wallet", "emptied", saved.Pages, false)); got != kinds.Same {
 			t.Errorf("restore of an equal state: got result %d, want the same state", got)
 		}
 

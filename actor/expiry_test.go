@@ -12,15 +12,16 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/cron"
 	"chainmail/actor/kv"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/machine"
 	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 
 func listed(t *testing.T, n *chainmail.Node, typ string) (keys []string) {
-	for _, x := range must(n.List(t.Context(), admin.ListQuery{Type: typ, Limit: 100})).Items {
+	for _, x := range must(member.Of(n).List(t.Context(), raw.ListQuery{Type: typ, Limit: 100})).Items {
 		keys = append(keys, x.Key)
 	}
 	return keys
@@ -70,7 +71,7 @@ func TestTypeTTLAndExpireAt(t *testing.T) {
 func TestExpiryWithSkewedClocks(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Config: func(i int, c *chainmail.Config) {
-			c.Clock = testenv.OffsetClock(time.Duration(-min(i, 1)) * time.Minute)
+			machine.Of(c).Clock = testenv.OffsetClock(time.Duration(-min(i, 1)) * time.Minute)
 		}})
 		ctx, fast, slow := t.Context(), keyOwnedBy(c, "kv", 0), keyOwnedBy(c, "kv", 1)
 		store := c.Node(1).KV()

@@ -22,6 +22,9 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
@@ -211,7 +214,8 @@ func TestUniqueValueIsFreedByEveryWayToLoseIt(t *testing.T) {
 		tooLarge := slices.Repeat([]string{strings.Repeat("x", 400)}, 11_000)
 		setUser(t, c, "big", user{Mail: "claimed in vain", Cities: tooLarge}, rpc.ErrRejected)
 		c.Skip(2 * time.Minute)
-		if page := must(c.Any().List(t.Context(), admin.ListQuery{Type: "user.unique", Limit: 9})); len(page.Items) > 0 {
+		if page := must(member.Of(c.Any()).List(t.Context(),
+			raw.ListQuery{Type: "user.unique", Limit: 9})); len(page.Items) > 0 {
 			t.Errorf("claims are left: %v", page.Items)
 		}
 	})
@@ -266,7 +270,8 @@ func TestUniqueRace(t *testing.T) {
 		for e, err := range users.typ.List(t.Context(), x, "") {
 			values = append(values, "mail/"+must(e, err).State.Mail)
 		}
-		for _, item := range must(c.Any().List(t.Context(), admin.ListQuery{Type: "user.unique", Limit: 200})).Items {
+		for _, item := range must(member.Of(c.Any()).List(t.Context(),
+			raw.ListQuery{Type: "user.unique", Limit: 200})).Items {
 			claims = append(claims, item.Key)
 		}
 		if slices.Sort(values); !slices.Equal(values, claims) || won.Load() < 64 || lost.Load() < 64 {
@@ -384,14 +389,15 @@ func TestIndexAfterRestore(t *testing.T) {
 	bubble(t, 3, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, n := t.Context(), c.Any()
 		setUser(t, c, "ada", user{Mail: "m", Age: 1}, nil)
-		saved := map[string]admin.Item{}
+		saved := map[string]raw.Item{}
 		for _, typ := range []string{"user", "user.unique"} {
-			saved[typ] = must(n.List(ctx, admin.ListQuery{Type: typ, Backup: true})).Items[0]
+			saved[typ] = must(member.Of(n).List(ctx, raw.ListQuery{Type: typ, Backup: true})).Items[0]
 		}
 		setUser(t, c, "ada", user{Mail: "n", Age: 2}, nil)
 		setUser(t, c, "bob", user{Mail: "m", Age: 3}, nil)
 		for typ, x := range saved {
-			if got := must(n.Admin().Restore(ctx, typ, x.Key, x.Pages, true)); (got == admin.RestoreSkipped) != (typ == "user.unique") {
+			if got := must(member.Of(n).Restore(ctx, typ, x.Key, x.Pages,
+				true)); (got == kinds.Skipped) != (typ == "user.unique") {
 				t.Errorf("restore of %s: got result %d, want only the claim to be skipped", typ, got)
 			}
 		}
@@ -414,8 +420,8 @@ func TestSnapshotHasNoDuplicates(t *testing.T) {
 		slices.SortFunc(names, func(a, b string) int { return cmp.Compare(token(a), token(b)) })
 		setUser(t, c, names[0], user{Mail: "m"}, nil)
 		setUser(t, c, names[1], user{Mail: "n"}, nil)
-		q := admin.SnapshotQuery{Types: []string{"user"}, Limit: 1, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
-		q.From = must(n.Admin().ReadSnapshot(ctx, q)).Next
+		q := raw.SnapshotQuery{Types: []string{"user"}, Limit: 1, Snapshot: must(member.Of(n).BeginSnapshot(ctx))}
+		q.From = must(member.Of(n).ReadSnapshot(ctx, q)).Next
 		q.Limit = 0
 		unavailable := func() (sum float64) { // the first call also starts the measuring
 			for i := range c.Len() {
@@ -435,7 +441,7 @@ func TestSnapshotHasNoDuplicates(t *testing.T) {
 		if got := unavailable(); got != 0 {
 			t.Errorf("got %v failed calls in the metrics, want none for the client's automatic retries", got)
 		}
-		rest := must(n.Admin().ReadSnapshot(ctx, q)).Keys
+		rest := must(member.Of(n).ReadSnapshot(ctx, q)).Keys
 		if len(rest) != 1 || rest[0].Pages[protocol.TermPrefix+protocol.Term("mail", "n")] == nil {
 			t.Errorf("got %v, want only %s, with its first value", rest, names[1])
 		}
@@ -468,12 +474,12 @@ func TestUniqueValueWithIdempotencyKeyDuringSnapshot(t *testing.T) {
 	bubble(t, 1, []actor.Registered{p.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		node = c.Any()
 		ctx, n := t.Context(), c.Any()
-		q := admin.SnapshotQuery{Types: []string{"user"}, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
+		q := raw.SnapshotQuery{Types: []string{"user"}, Snapshot: must(member.Of(n).BeginSnapshot(ctx))}
 		c.Settle() // so that the write below is not part of the snapshot
 		if _, err := set.Ask(ctx, c, "ada", "m", rpc.WithIdempotencyKey("id")); err != nil {
 			t.Fatalf("got %v, want no error", err)
 		}
-		if got := must(n.Admin().ReadSnapshot(ctx, q)).Keys; len(got) > 0 {
+		if got := must(member.Of(n).ReadSnapshot(ctx, q)).Keys; len(got) > 0 {
 			t.Errorf("got %v in the snapshot, want no key", got)
 		}
 	})
@@ -491,7 +497,7 @@ func TestUniqueValueIsClaimedAfterNewVersion(t *testing.T) {
 	})
 	bubble(t, 1, []actor.Registered{p.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		for key, opts := range map[string][]rpc.Option{"plain": nil, "with an idempotency key": {rpc.WithIdempotencyKey("id")}} {
-			meanwhile = sync.OnceFunc(func() { must(c.Any().Admin().BeginSnapshot(t.Context())) })
+			meanwhile = sync.OnceFunc(func() { must(member.Of(c.Any()).BeginSnapshot(t.Context())) })
 			if _, err := set.Ask(t.Context(), c, key, key, opts...); err != nil {
 				t.Errorf("%s: got %v, want no error", key, err)
 			}

@@ -13,6 +13,7 @@ import (
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/chainmailtest"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -218,7 +219,7 @@ func TestLeasesFollowTheMembersClock(t *testing.T) {
 	})
 }
 
-// usedPercent is a chainmail.Memory whose usage a test sets.
+// usedPercent is a machine.Memory whose usage a test sets.
 type usedPercent struct{ atomic.Uint64 }
 
 func (p *usedPercent) Usage() (used, limit uint64) { return p.Load() << 30 / 100, 1 << 30 }
@@ -227,7 +228,7 @@ func TestHolderKeepsLockWhileMemoryIsShort(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		memory := new(usedPercent)
 		ctx, c := t.Context(), chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{lock.Type},
-			Config: func(_ int, c *chainmail.Config) { c.Memory = memory }})
+			Config: func(_ int, c *chainmail.Config) { machine.Of(c).Memory = memory }})
 		request := lock.Request{Holder: "a", TTL: 60_000}
 		first := must(lock.Acquire.Ask(ctx, c, "l", request))
 		callers := []actor.Asker{c.Node(0), c.Node(1), c.Node(2), c.Client()}

@@ -22,6 +22,8 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/api"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -152,7 +154,7 @@ func (a *accounts) old() (n int) {
 // state returns the pages of a key.
 func (a *accounts) state(key string) map[string][]byte {
 	a.t.Helper()
-	p, err := a.Node(0).List(a.t.Context(), admin.ListQuery{Type: "account",
+	p, err := member.Of(a.Node(0)).List(a.t.Context(), raw.ListQuery{Type: "account",
 		Member: fmt.Sprint("m", a.Owner("account", key)), Prefix: key, Limit: 1})
 	if err != nil || len(p.Items) != 1 {
 		a.t.Fatal(key, p, err)

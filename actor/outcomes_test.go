@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/raw"
 
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
@@ -112,19 +113,19 @@ func TestOutcomesMoveUnderFaultsAndSnapshots(t *testing.T) {
 				}
 			})
 		}
-		var snapshots [2][]admin.SavedKey
+		var snapshots [2][]raw.SavedKey
 		for i := range snapshots {
 			time.Sleep(time.Second)
 			owner := c.Owner("tickets", "k")
 			n := c.Node((owner + 1) % 3)
-			q := admin.SnapshotQuery{Limit: 8, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
+			q := raw.SnapshotQuery{Limit: 8, Snapshot: must(member.Of(n).BeginSnapshot(ctx))}
 			c.Kill((owner + 2*i) % 3)
-			for page := (admin.SnapshotPage{More: true}); page.More; time.Sleep(50 * time.Millisecond) {
-				page = must(n.Admin().ReadSnapshot(ctx, q))
+			for page := (raw.SnapshotPage{More: true}); page.More; time.Sleep(50 * time.Millisecond) {
+				page = must(member.Of(n).ReadSnapshot(ctx, q))
 				snapshots[i] = append(snapshots[i], page.Keys...)
 				q.From = page.Next
 			}
-			must(0, n.Admin().EndSnapshot(ctx, q.Snapshot))
+			must(0, member.Of(n).EndSnapshot(ctx, q.Snapshot))
 			c.Restart((owner + 2*i) % 3)
 			c.Settle()
 		}
@@ -137,7 +138,7 @@ func TestOutcomesMoveUnderFaultsAndSnapshots(t *testing.T) {
 			}
 			restored := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
 			for _, k := range keys {
-				must(restored.Any().Admin().Restore(ctx, k.Type, k.Key, k.Pages, false))
+				must(member.Of(restored.Any()).Restore(ctx, k.Type, k.Key, k.Pages, false))
 			}
 			x.wantEachOnce(t, fmt.Sprint("snapshot ", i), restored, int(made.Load()))
 		}
@@ -349,20 +350,20 @@ func TestRestoreMergesOutcomes(t *testing.T) {
 			ctx := t.Context()
 			from := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
 			x.wantEachOnce(t, "before the backup", from, 2)
-			saved := must(from.Any().List(ctx, admin.ListQuery{Type: "tickets", Backup: true})).Items[0].Pages
+			saved := must(member.Of(from.Any()).List(ctx, raw.ListQuery{Type: "tickets", Backup: true})).Items[0].Pages
 			to := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
 			x.number(t, to, 100)
 			must(calls.Of(to).Do(ctx, calls.Call{Request: protocol.Request{
 				Key: protocol.Key{Type: "tickets", Name: "k"}, Method: protocol.DeleteMethod}}))
-			for _, want := range []admin.Restored{admin.RestoreWritten, admin.RestoreSame} {
-				if got := must(to.Any().Admin().Restore(ctx, "tickets", "k", saved, overwrite)); got != want {
+			for _, want := range []kinds.Restored{kinds.Written, kinds.Same} {
+				if got := must(member.Of(to.Any()).Restore(ctx, "tickets", "k", saved, overwrite)); got != want {
 					t.Errorf("overwrite %t: got %v, want %v", overwrite, got, want)
 				}
 			}
 			x.number(t, to, 100)
 			x.wantEachOnce(t, "after the restore", to, 2)
 			maps.DeleteFunc(saved, func(page string, _ []byte) bool { return protocol.IsStatePage(page) })
-			if got := must(to.Any().Admin().Restore(ctx, "tickets", "k", saved, overwrite)); got != admin.RestoreSame {
+			if got := must(member.Of(to.Any()).Restore(ctx, "tickets", "k", saved, overwrite)); got != kinds.Same {
 				t.Errorf("overwrite %t with only outcomes: got %v, want Same", overwrite, got)
 			}
 			x.wantEachOnce(t, "after the restore of a key that did not exist", to, 2)

@@ -13,6 +13,7 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -58,7 +59,7 @@ func TestExpiryWaitsForEarlierReminders(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		clock := new(jumpingClock)
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{m.typ},
-			Config: func(_ int, c *chainmail.Config) { c.Clock = clock }})
+			Config: func(_ int, c *chainmail.Config) { machine.Of(c).Clock = clock }})
 		for name, find := range map[string]func() []string{
 			"a call":  func() []string { return must(m.look.Ask(t.Context(), c, "k", actor.None{})) },
 			"a list":  func() []string { return listed(t, c.Any(), "mailer") },
@@ -211,7 +212,7 @@ func TestChangedCronKeepsOverdueTick(t *testing.T) {
 	})
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ},
-			Config: func(_ int, c *chainmail.Config) { c.Clock = clock }})
+			Config: func(_ int, c *chainmail.Config) { machine.Of(c).Clock = clock }})
 		for _, x := range []struct {
 			text        string
 			expressions []string

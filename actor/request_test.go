@@ -13,6 +13,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/member"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -315,7 +316,7 @@ func TestDeliveryAboveLimitOnQueuedBytes(t *testing.T) {
 			if want := (i + 1) * 2 * limit; err != nil || len(got) != want {
 				t.Errorf("%s: got %d bytes, %v, want %d", when, len(got), err, want)
 			}
-			must(c.Any().Admin().BeginSnapshot(t.Context()))
+			must(member.Of(c.Any()).BeginSnapshot(t.Context()))
 			c.Settle()
 		}
 	})

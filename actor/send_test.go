@@ -17,6 +17,10 @@ import (
 	"chainmail/actor/cron"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/engine/protocol"
+	"chainmail/internal/machine"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -280,19 +284,20 @@ func TestSnapshotsConserveMoney(t *testing.T) {
 				}
 			})
 		}
-		var snapshots [2][]admin.SavedKey
+		var snapshots [2][]raw.SavedKey
 		for i := range snapshots {
 			time.Sleep(time.Second)
 			n := c.Node(0)
-			q := admin.SnapshotQuery{Types: []string{"account"}, Limit: 2, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
+			q := raw.SnapshotQuery{Types: []string{"account"}, Limit: 2,
+				Snapshot: must(member.Of(n).BeginSnapshot(ctx))}
 			c.Kill(1 + i)
-			for page := (admin.SnapshotPage{More: true}); page.More; time.Sleep(200 * time.Millisecond) {
-				page = must(n.Admin().ReadSnapshot(ctx, q))
+			for page := (raw.SnapshotPage{More: true}); page.More; time.Sleep(200 * time.Millisecond) {
+				page = must(member.Of(n).ReadSnapshot(ctx, q))
 				snapshots[i] = append(snapshots[i], page.Keys...)
 				q.From = page.Next
 			}
-			must(0, n.Admin().EndSnapshot(ctx, q.Snapshot))
-			if _, err := n.Admin().ReadSnapshot(ctx, q); !errors.Is(err, rpc.ErrRejected) {
+			must(0, member.Of(n).EndSnapshot(ctx, q.Snapshot))
+			if _, err := member.Of(n).ReadSnapshot(ctx, q); !errors.Is(err, rpc.ErrRejected) {
 				t.Errorf("a page of a snapshot that has ended: got %v, want ErrRejected", err)
 			}
 			c.Restart(1 + i)
@@ -305,7 +310,7 @@ func TestSnapshotsConserveMoney(t *testing.T) {
 			restored := chainmailtest.New(t, chainmailtest.Options{Types: options.Types, Members: 1})
 			must(0, restored.Any().Admin().Messages().Pause(ctx))
 			for _, x := range items {
-				must(restored.Any().Admin().Restore(ctx, "account", x.Key, x.Pages, false))
+				must(member.Of(restored.Any()).Restore(ctx, "account", x.Key, x.Pages, false))
 				time.Sleep(time.Second)
 			}
 			must(0, restored.Any().Admin().Messages().Resume(ctx))
@@ -402,7 +407,7 @@ func TestQueriesTakeNoIdempotencyKey(t *testing.T) {
 				t.Errorf("%s: got %v, want ErrRejected", r.Method, err)
 			}
 		}
-		if left := listed(t, c.Any(), admin.OutcomeRecords); len(left) > 0 {
+		if left := listed(t, c.Any(), protocol.OutcomeType); len(left) > 0 {
 			t.Errorf("got the records %q", left)
 		}
 	})
@@ -414,9 +419,9 @@ func TestRestoreKeepsMessagesOfDeletedKey(t *testing.T) {
 	m.run(t, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := t.Context()
 		must(m.take.Ask(ctx, c, "a", "saved"))
-		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "mailer", Backup: true})).Items[0]
+		saved := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "mailer", Backup: true})).Items[0]
 		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"late"}, Delay: time.Hour, ThenDelete: true}))
-		must(c.Any().Admin().Restore(ctx, "mailer", "a", saved.Pages, false))
+		must(member.Of(c.Any()).Restore(ctx, "mailer", "a", saved.Pages, false))
 		c.Skip(time.Hour)
 		m.want(t, c, "a", "saved")
 		m.want(t, c, "b", "late")
@@ -429,7 +434,7 @@ func TestCronJobRecovers(t *testing.T) {
 	offset := testenv.OffsetClock(365 * 24 * time.Hour)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Durable: true, Types: []actor.Registered{m.typ, cron.Type},
-			Config: func(_ int, c *chainmail.Config) { c.Clock = offset }})
+			Config: func(_ int, c *chainmail.Config) { machine.Of(c).Clock = offset }})
 		for range 2 {
 			must(0, cron.Schedule(t.Context(), c, "job", "* * * * * *", "", m.take, "k", "declined"))
 			testenv.Eventually(t, "the job has run three times", func() bool { return m.attempts.len() >= 3 })

@@ -71,7 +71,7 @@ func Cron[Req, Resp any](ctx context.Context, name, expression, zone string, m *
 }
 
 // Now returns the time on the clock that reminders and TTLs go by. It equals time.Now, unless
-// chainmail.Config.Clock is set or a test has skipped time. Now panics if ctx does not belong to an actor.
+// a test has skipped time. Now panics if ctx does not belong to an actor.
 func Now(ctx context.Context) time.Time { return mustTurn(ctx, "Now").Now() }
 
 // ExpireAt makes the key expire at the given time on its owner's clock, if the handler succeeds. Later writes

@@ -4,8 +4,8 @@ import (
 	"context"
 	"iter"
 
-	"chainmail/admin"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/raw"
 	"chainmail/rpc"
 )
 
@@ -44,7 +44,7 @@ func (t *Type[S]) reader(a Asker) func(pages map[string][]byte) (*S, error) {
 }
 
 // entry decodes one key of a listing or of an index query. The Entry has the key even if that fails.
-func (t *Type[S]) entry(a Asker, x admin.Item) (Entry[S], error) {
+func (t *Type[S]) entry(a Asker, x raw.Item) (Entry[S], error) {
 	state, err := t.reader(a)(x.Pages)
 	if err != nil {
 		class := rpc.ErrFailed

@@ -1,64 +1,5 @@
 package admin
 
-// ListQuery selects the keys of an actor type that chainmail.Node.List returns, one page at a
-// time.
-type ListQuery struct {
-	Type   string // the actor type
-	Prefix string // only keys that begin with it
-	After  string // only keys after this one
-	Limit  int    // maximum number of keys on a page; a value below 1 means 1
-
-	Member string // only keys that this member owns; "": all
-	// Backup includes everything that chainmail.Admin.Restore needs: undelivered messages, the
-	// outcomes of idempotency keys, and the deleted keys that still have messages. Only a snapshot also has
-	// the outcomes of other deleted keys.
-	Backup bool
-}
-
-// SnapshotQuery selects the keys that chainmail.Admin.ReadSnapshot returns, one page at a time.
-type SnapshotQuery struct {
-	// Snapshot is a result of chainmail.Admin.BeginSnapshot. The keys of all pages with the same
-	// Snapshot agree on which durable messages have been sent and have run. With 0, they may not.
-	Snapshot uint64
-	Types    []string       // the actor types; none: all that the member knows of, and OutcomeRecords
-	From     SnapshotCursor // zero, or the Next of the previous page
-	Limit    int            // about how many copies of each member a page covers; 0: as many as fit
-}
-
-// SnapshotPage is one page of a snapshot. Its keys are in the order of their tokens.
-type SnapshotPage struct {
-	Keys []SavedKey
-	More bool           // another page follows, which may be empty
-	Next SnapshotCursor // with More: the From of that page
-}
-
-// SnapshotCursor is a place between the keys of a snapshot, which are ordered by token, then by type
-// and key. It is after the key that it names, or before all keys of Token if it names none.
-type SnapshotCursor struct {
-	Token     uint64
-	Type, Key string
-}
-
-// SavedKey is a key in a snapshot, with everything that chainmail.Admin.Restore needs.
-type SavedKey struct {
-	Type, Key string
-	Pages     map[string][]byte // its state and its undelivered messages, by page name
-}
-
-// ListPage is one page of a list of keys, sorted by key.
-type ListPage struct {
-	Items []Item `json:"items"`
-	More  bool   `json:"more"` // there are more keys after the last item
-}
-
-// Item is one key in a listing, with its state.
-type Item struct {
-	Key    string            `json:"key"`
-	Member string            `json:"member"` // the owner of the key; "" if it has none now
-	Stamp  string            `json:"stamp"`  // stamp of the state, formatted as in rpc.Result
-	Pages  map[string][]byte `json:"pages"`  // the key's state, by page name
-}
-
 // IndexStatus reports how far a secondary index has been built. It counts copies, so a key counts
 // once for each replica.
 type IndexStatus struct {
@@ -108,15 +49,3 @@ type Explanation struct {
 	Why         string   `json:"why"`             // what the key waits for; "" for nothing
 	Blocked     bool     `json:"blocked"`         // it waits for an owner or for replicas, and not for its handler
 }
-
-// Restored tells what restoring one key from a backup did: whether its state was written, and if
-// not, why.
-type Restored byte
-
-// The values of Restored.
-const (
-	RestoreWritten Restored = iota + 1 // the key has the given state now
-	RestoreSame                        // it had that state already
-	RestoreKept                        // it has a different state, which was kept because overwrite is false
-	RestoreSkipped                     // it is a claim of a unique index, which is rebuilt from the indexed keys
-)

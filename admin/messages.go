@@ -5,10 +5,6 @@ import (
 	"time"
 )
 
-// OutcomeRecords is the type of the keys that hold the outcomes of idempotency keys for which their actors
-// have no room. A complete backup saves and restores it like an actor type.
-const OutcomeRecords = "@outcome"
-
 // MessageQuery selects durable messages that have not been delivered.
 type MessageQuery struct {
 	Dead  bool   // dead letters, instead of the first message of each queue

@@ -17,6 +17,8 @@ import (
 
 	"chainmail/admin"
 	"chainmail/bench/load"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 )
 
 const (
@@ -193,9 +195,9 @@ func (l *large) join(id string) error {
 
 // snapshot reads all keys in the way that the HTTP API does for cluster snapshot save.
 func (l *large) snapshot() error {
-	q, saved := admin.SnapshotQuery{Types: []string{"kv"}}, 0
+	q, saved := raw.SnapshotQuery{Types: []string{"kv"}}, 0
 	for more := true; more; {
-		page, err := l.Admin().ReadSnapshot(context.Background(), q)
+		page, err := member.Of(l).ReadSnapshot(context.Background(), q)
 		if err != nil {
 			return err
 		}

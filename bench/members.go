@@ -15,6 +15,7 @@ import (
 
 	"chainmail"
 	"chainmail/coordinator"
+	"chainmail/internal/member"
 )
 
 // waitTimeout is how long the bench waits for members to start, and for changes.
@@ -143,7 +144,7 @@ func (c *cluster) bootstrap(dir string) error {
 
 // stop ends all members. Nothing is handed over, because nobody needs the keys any more.
 func (c *cluster) stop() error {
-	err := c.Admin().Crash()
+	err := member.Of(c).Crash()
 	for _, m := range c.others {
 		err = errors.Join(err, m.stop())
 	}

@@ -16,6 +16,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/machine"
 	"chainmail/internal/status"
 	"chainmail/rpc"
 )
@@ -169,7 +170,7 @@ func (c *Cluster) configure(i int, cfg *chainmail.Config) {
 	cfg.Raft.Heartbeat = c.timing.heartbeat
 	cfg.Membership = chainmail.Membership{DownAfter: c.timing.downAfter, RemoveDownAfter: c.opts.RemoveDownAfter}
 	cfg.Workers = c.timing.workers
-	cfg.Clock = &c.clock
+	machine.Of(cfg).Clock = &c.clock
 	cfg.OnRemoved = func(ctx context.Context) { c.drain(ctx, i) }
 	if c.opts.Config != nil {
 		c.opts.Config(i, cfg)

@@ -8,8 +8,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"chainmail"
 )
 
 // Network runs members on named hosts, and connects them in memory. A Cluster is built on one. Use
@@ -128,10 +126,16 @@ func Address(name string) string { return net.JoinHostPort(name, port) }
 
 // Host returns access to the network from the host with the given name, for a client or another
 // program that Start does not run.
-func (n *Network) Host(name string) chainmail.Network { return n.host(name) }
+func (n *Network) Host(name string) Host { return n.host(name) }
+
+// Host opens connections on a Network. Addresses are host:port; see Address.
+type Host interface {
+	Listen(ctx context.Context, addr string) (net.Listener, error)
+	Dial(ctx context.Context, addr string) (net.Conn, error)
+}
 
 // host is one member's access to the in-memory network, from its start until it is killed. It
-// implements chainmail.Network.
+// implements Host.
 type host struct {
 	n    *Network
 	name string

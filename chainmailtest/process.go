@@ -9,7 +9,8 @@ import (
 	"sync"
 
 	"chainmail"
-	"chainmail/coordinator"
+	"chainmail/internal/machine"
+	internalmember "chainmail/internal/member"
 )
 
 // process is one start of a member.
@@ -26,12 +27,14 @@ func (n *Network) Start(host string, edit func(*chainmail.Config)) (*chainmail.N
 	cfg := chainmail.Config{
 		NodeID:   host,
 		BindAddr: Address(host),
-		Network:  h,
-		Memory:   unlimitedMemory{},
 		DataDir:  n.Dir(host),
 		TLS:      chainmail.TLS{Mode: chainmail.TLSInsecure},
 	}
-	coordinator.SetCommitTimeout(&cfg.Raft, currentTiming().commit)
+	*machine.Of(&cfg) = machine.Machine{
+		Network:           h,
+		Memory:            unlimitedMemory{},
+		RaftCommitTimeout: currentTiming().commit,
+	}
 	if edit != nil {
 		edit(&cfg)
 	}
@@ -67,7 +70,7 @@ func (n *Network) Kill(hosts ...string) error {
 	var wg sync.WaitGroup
 	for i, p := range killed {
 		wg.Go(func() {
-			if err := p.node.Admin().Crash(); err != nil {
+			if err := internalmember.Of(p.node).Crash(); err != nil {
 				errs[i] = fmt.Errorf("close %s: %w", p.host.name, err)
 			}
 		})

@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
 	actors "chainmail/internal/actors/host"
+	internalmember "chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/scan"
 	"chainmail/internal/syncx"
 )
@@ -83,8 +84,8 @@ func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[protocol.Key]str
 			return t.Name() == typ && actors.TypeOf(t).IsWorkflow()
 		})
 		// Only with Backup does a listing have the internal pages that are checked below.
-		for q, more := (admin.ListQuery{Type: typ, Limit: 1000, Backup: true}), true; more; {
-			page, err := n.List(ctx, q)
+		for q, more := (raw.ListQuery{Type: typ, Limit: 1000, Backup: true}), true; more; {
+			page, err := internalmember.Of(n).List(ctx, q)
 			if err != nil {
 				return nil, next, err
 			}

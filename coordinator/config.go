@@ -92,26 +92,16 @@ type Config struct {
 type Raft struct {
 	Heartbeat   time.Duration // heartbeat timeout and election timeout; default 2 s
 	SkipEntries []uint64      // indexes of log entries to skip; the same on all members
-	Tuning
-}
 
-// Tuning holds the settings of Raft that only tests change. chainmail.Raft embeds it under an
-// unexported alias, so that they are not part of its API.
-type Tuning struct {
-	commitTimeout time.Duration // default 50 ms, at most 1/10 of Heartbeat
+	// CommitTimeout is how long an idle leader waits before it tells followers of new commits. The
+	// default is 50 ms, but at most 1/10 of Heartbeat.
+	CommitTimeout time.Duration
 	// snapshotThreshold is the number of entries between two snapshots, and trailingLogs the
 	// number that is kept after one. If trailingLogs is lower, a follower can livelock: it needs a
 	// snapshot, but the leader has already compacted the entries that follow it
 	// (hashicorp/raft#697).
 	snapshotThreshold, trailingLogs uint64
 }
-
-func (t *Tuning) tuning() *Tuning { return t }
-
-// SetCommitTimeout sets how long an idle Raft leader waits before it tells followers of new
-// commits. r is a *chainmail.Raft. Tests in virtual time raise the timeout, because fewer messages
-// are faster to simulate.
-func SetCommitTimeout(r interface{ tuning() *Tuning }, d time.Duration) { r.tuning().commitTimeout = d }
 
 const (
 	defaultHeartbeat = 2 * time.Second
@@ -128,7 +118,7 @@ func (c *Config) complete() error {
 		return errors.New("coordinator: a member id, an address, streams and requests are needed")
 	}
 	c.Heartbeat = cmp.Or(c.Heartbeat, defaultHeartbeat)
-	c.commitTimeout = cmp.Or(c.commitTimeout, min(defaultCommit, c.Heartbeat/10))
+	c.CommitTimeout = cmp.Or(c.CommitTimeout, min(defaultCommit, c.Heartbeat/10))
 	c.DownAfter = cmp.Or(c.DownAfter, defaultDownAfter)
 	c.MaxVoters = cmp.Or(c.MaxVoters, defaultMaxVoters)
 	c.snapshotThreshold = cmp.Or(c.snapshotThreshold, defaultSnapshot)

@@ -19,7 +19,7 @@ func TestFetchIsAheadOfRaft(t *testing.T) {
 		for _, id := range ids {
 			c.start(id, func(cfg *Config) {
 				production(cfg)
-				cfg.commitTimeout = 200 * time.Millisecond
+				cfg.CommitTimeout = 200 * time.Millisecond
 			})
 		}
 		if err := c.members[ids[0]].Bootstrap(c.ctx, voters(ids...), false); err != nil {

@@ -86,7 +86,7 @@ func (c *local) startRaft(transport func(*local) raft.Transport) error {
 	cfg.HeartbeatTimeout = c.cfg.Heartbeat
 	cfg.ElectionTimeout = c.cfg.Heartbeat
 	cfg.LeaderLeaseTimeout = c.cfg.Heartbeat * 3 / 4
-	cfg.CommitTimeout = c.cfg.commitTimeout
+	cfg.CommitTimeout = c.cfg.CommitTimeout
 	cfg.SnapshotThreshold = c.cfg.snapshotThreshold
 	cfg.TrailingLogs = c.cfg.trailingLogs
 	cfg.ShutdownOnRemove = false

@@ -16,6 +16,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/examples/internal/local"
+	internalmember "chainmail/internal/member"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/httpapi"
@@ -139,7 +140,7 @@ func TestConsole(t *testing.T) {
 	b.choose("#events button")
 	b.shows("events", "aborted")
 
-	nodes[2].Admin().Crash()
+	internalmember.Of(nodes[2]).Crash()
 	b.shows("health", "c is down")
 	b.await(`document.title == "Member c is down"`)
 	b.readable("down")

@@ -13,6 +13,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/api"
+	"chainmail/internal/member"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -126,7 +127,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	if _, err := book.Ask(t.Context(), to[5], "busy0", 1); err != nil { // the load may not have changed it since the first snapshot
 		t.Fatal(err)
 	}
-	if _, err := to[1].Any().Admin().BeginSnapshot(t.Context()); err != nil {
+	if _, err := member.Of(to[1].Any()).BeginSnapshot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	command(exitOK, "snapshots ended: 1", "snapshot", "abort", "--http-addr", served(t, to[1]))

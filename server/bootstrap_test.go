@@ -18,6 +18,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/internal/api"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 )
 
@@ -36,7 +37,7 @@ func withAgents(t *testing.T, f func(*testing.T, *agents)) {
 	testenv.VirtualTime(t, func(t *testing.T) { f(t, &agents{t: t, net: chainmailtest.NewNetwork(t)}) })
 }
 
-type aliasHost struct{ chainmail.Network }
+type aliasHost struct{ machine.Network }
 
 func (h aliasHost) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return h.Network.Dial(ctx, strings.TrimPrefix(addr, "alias-"))
@@ -45,7 +46,7 @@ func (h aliasHost) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // start starts a member. edit may be nil.
 func (a *agents) start(id string, edit func(*chainmail.Config)) *chainmail.Node {
 	n, err := a.net.Start(id, func(c *chainmail.Config) {
-		c.Network = aliasHost{c.Network}
+		machine.Of(c).Network = aliasHost{machine.Of(c).Network}
 		c.DataDir = ""
 		if edit != nil {
 			edit(c)

@@ -140,7 +140,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	var unknown []string
 	for _, t := range x.Types {
 		// No program registers the type of outcome records.
-		if len(p.Knowing(t.Type, "")) == 0 && t.Type != admin.OutcomeRecords {
+		if len(p.Knowing(t.Type, "")) == 0 && t.Type != protocol.OutcomeType {
 			unknown = append(unknown, t.Type)
 		}
 	}
@@ -185,7 +185,7 @@ func isSelected(k snapshot.Key, only []string) bool {
 	if len(only) > 1 {
 		actor.Name = only[1]
 	}
-	isRecord := k.Type == admin.OutcomeRecords && strings.HasPrefix(k.Key, dedup.RecordPrefix(actor))
+	isRecord := k.Type == protocol.OutcomeType && strings.HasPrefix(k.Key, dedup.RecordPrefix(actor))
 	return isRecord || k.Type == actor.Type && (len(only) == 1 || k.Key == actor.Name)
 }
 
@@ -235,12 +235,12 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 	}
 	// The records of outcomes come first. A restored actor may get the repeat of a call with an
 	// idempotency key, which would otherwise count as new.
-	hasRecords := slices.ContainsFunc(x.Types, func(t typeContent) bool { return t.Type == admin.OutcomeRecords })
+	hasRecords := slices.ContainsFunc(x.Types, func(t typeContent) bool { return t.Type == protocol.OutcomeType })
 	if err == nil && hasRecords {
-		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type == admin.OutcomeRecords && want(k) })
+		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type == protocol.OutcomeType && want(k) })
 	}
 	if err == nil {
-		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type != admin.OutcomeRecords && want(k) })
+		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type != protocol.OutcomeType && want(k) })
 	}
 	// After an error, messages stay paused, because some keys are not restored yet.
 	if err == nil && pause {

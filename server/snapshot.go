@@ -14,12 +14,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/engine/protocol"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/api"
 	"chainmail/internal/disk"
+	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 )
 
@@ -195,7 +196,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	if err != nil {
 		return err
 	}
-	types = append(types, admin.OutcomeRecords)
+	types = append(types, protocol.OutcomeType)
 	if len(only) > 0 {
 		types = only
 	}
@@ -218,12 +219,12 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	}
 	if s.content.needsRecords && !slices.ContainsFunc(types, isRecordType) {
 		s.say("warning: some outcomes of idempotency keys are not saved, so those calls would run again after a restore; "+
-			"add --type %s", admin.OutcomeRecords)
+			"add --type %s", protocol.OutcomeType)
 	}
 	return nil
 }
 
-func isRecordType(typ string) bool { return typ == admin.OutcomeRecords }
+func isRecordType(typ string) bool { return typ == protocol.OutcomeType }
 
 // begin tells the cluster that a snapshot starts, so that the saved keys agree on durable
 // messages. Without a leader it only warns, because such a snapshot is still better than none.
@@ -267,7 +268,7 @@ func (s *saver) saveKeys(ctx context.Context, f io.Writer, head snapshot.Head) (
 		s.content.add(k)
 	}
 	w := snapshot.NewWriter(f, head, s.base)
-	q := admin.SnapshotQuery{Snapshot: s.running.Snapshot, Types: head.SavedTypes}
+	q := raw.SnapshotQuery{Snapshot: s.running.Snapshot, Types: head.SavedTypes}
 	for {
 		page, err := s.client.Snapshot(ctx, snapshot.NewQuery(q, known))
 		if err != nil {

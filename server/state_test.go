@@ -13,8 +13,9 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -85,7 +86,7 @@ func TestActorsGetShowsContainersPageByPage(t *testing.T) {
 
 		// No handler can run on such a key, but an operator can find, see and delete it.
 		broken := map[string][]byte{"Cents": {0xff}, "Menu/bad": {0xff}, "Menu/good": {7}}
-		if _, err := s.Any().Admin().Restore(t.Context(), "shop", "0", broken, false); err != nil {
+		if _, err := member.Of(s.Any()).Restore(t.Context(), "shop", "0", broken, false); err != nil {
 			t.Fatal(err)
 		}
 		s.expect("actors list shop", exitOK, "cannot be decoded", "9223372036854775807")
@@ -127,7 +128,8 @@ func TestActorsDeleteLeavesNothing(t *testing.T) {
 		s.expect("actors delete user ada --yes", exitOK, "deleted user/ada")
 		time.Sleep(5 * time.Second) // a timer or a reminder would create the key again
 		for _, typ := range []string{"user", "user.unique"} {
-			if page, err := s.Any().List(t.Context(), admin.ListQuery{Type: typ}); err != nil || len(page.Items) > 0 {
+			if page, err := member.Of(s.Any()).List(t.Context(),
+				raw.ListQuery{Type: typ}); err != nil || len(page.Items) > 0 {
 				t.Errorf("got the keys %v of %s, %v, want none", page.Items, typ, err)
 			}
 		}
@@ -173,12 +175,13 @@ func TestActorsGetAndDeleteRespectRuns(t *testing.T) {
 		s.expect("actors delete nap a --yes", exitFailed, "terminate it first")
 
 		// A run with a step that cannot be decoded cannot be terminated, so it may be deleted.
-		backup, err := s.Any().List(t.Context(), admin.ListQuery{Type: "nap", Backup: true})
+		backup, err := member.Of(s.Any()).List(t.Context(), raw.ListQuery{Type: "nap", Backup: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		backup.Items[0].Pages["@hidden:steps/sleep"] = []byte{0xff}
-		if _, err := s.Any().Admin().Restore(t.Context(), "nap", "broken", backup.Items[0].Pages, false); err != nil {
+		if _, err := member.Of(s.Any()).Restore(t.Context(), "nap", "broken", backup.Items[0].Pages,
+			false); err != nil {
 			t.Fatal(err)
 		}
 		s.expect("workflow list --by-id", exitOK, "broken", "cannot decode")
@@ -191,7 +194,8 @@ func TestActorsGetAndDeleteRespectRuns(t *testing.T) {
 		}
 
 		// A run that cannot be decoded cannot be indexed either.
-		if _, err := s.Any().Admin().Restore(t.Context(), "nap", "bad", map[string][]byte{"Run": {0xff}}, false); err != nil {
+		if _, err := member.Of(s.Any()).Restore(t.Context(), "nap", "bad", map[string][]byte{"Run": {0xff}},
+			false); err != nil {
 			t.Fatal(err)
 		}
 		s.expect("workflow list", exitOK)
@@ -230,7 +234,8 @@ func TestActorsGetWarnsIfMigrateFails(t *testing.T) {
 	accounts := actor.NewType("account", actor.Options[account]{SchemaVersion: 1,
 		Migrate: func(*actor.PreviousState, *account) error { return errors.New("no exchange rate") }})
 	withTypes(t, func(t *testing.T, s *scene) {
-		if _, err := s.Any().Admin().Restore(t.Context(), "account", "a", map[string][]byte{"Cents": {7}}, false); err != nil {
+		if _, err := member.Of(s.Any()).Restore(t.Context(), "account", "a", map[string][]byte{"Cents": {7}},
+			false); err != nil {
 			t.Fatal(err)
 		}
 		s.expect("actors get account a", exitOK, "Warning:", "no exchange rate")

@@ -15,6 +15,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/api"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -102,7 +103,7 @@ func (f fullServer) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestStatusIsUnhealthyWhileCallsAreRefusedForOverload(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := &scene{t: t}
-		config := func(_ int, c *chainmail.Config) { c.Memory = machine{s, c.NodeID} }
+		config := func(_ int, c *chainmail.Config) { machine.Of(c).Memory = faultyMachine{s, c.NodeID} }
 		s.Cluster = chainmailtest.New(t, chainmailtest.Options{Members: 3, Config: config})
 		s.expect("status", exitOK) // starts the measuring of calls, as an agent does when it starts
 		cliOver(fullServer{s.Node(1)}, io.Discard, io.Discard).run(t.Context(), strings.Fields("kv put k v --http-addr inside://m1"))

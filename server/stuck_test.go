@@ -22,6 +22,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/store"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 )
 
@@ -37,17 +38,20 @@ type scene struct {
 }
 
 func (s *scene) config(i int, c *chainmail.Config) {
-	m := machine{s, c.NodeID}
-	c.Disk, c.Memory, c.Clock = m, m, testenv.OffsetClock(time.Duration(i)*time.Hour) // only one clock is right
+	m := faultyMachine{s, c.NodeID}
+	clock := testenv.OffsetClock(time.Duration(i) * time.Hour) // only one clock is right
+	machine.Of(c).Disk = m
+	machine.Of(c).Memory = m
+	machine.Of(c).Clock = clock
 }
 
-// machine is the disk and the memory of a member.
-type machine struct {
+// faultyMachine is the disk and the memory of a member.
+type faultyMachine struct {
 	s      *scene
 	member string
 }
 
-func (m machine) Write(file string, write func() error) error {
+func (m faultyMachine) Write(file string, write func() error) error {
 	if f, ok := m.s.write.Load(m.member); ok {
 		f.(func(string))(file)
 	}
@@ -57,7 +61,7 @@ func (m machine) Write(file string, write func() error) error {
 	return write()
 }
 
-func (m machine) Usage() (used, limit uint64) {
+func (m faultyMachine) Usage() (used, limit uint64) {
 	if _, short := m.s.short.Load(m.member); short {
 		return 99, 100
 	}

@@ -12,7 +12,9 @@ import (
 
 	"chainmail/actor"
 	"chainmail/actor/kv"
-	"chainmail/admin"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -50,7 +52,7 @@ func TestKVFeed(t *testing.T) {
 	bubble(t, with(feed), func(t *testing.T, c cluster) {
 		ctx, values, key, largest := t.Context(), c.Any().KV(), strings.Repeat("\xff", 1024), bytes.Repeat([]byte("x"), 1<<20)
 		stamp := must(values.Put(ctx, key, []byte("a")))
-		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "kv"})).Items[0].Pages
+		saved := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "kv"})).Items[0].Pages
 		values.Get(ctx, key)
 		values.CompareAndSwap(ctx, key, "", nil)
 		must(values.Put(ctx, key, largest, rpc.WithIdempotencyKey("once")))
@@ -58,8 +60,8 @@ func TestKVFeed(t *testing.T) {
 		must(values.Delete(ctx, key))
 		must(values.Put(ctx, key, nil, kv.WithTTL(time.Minute)))
 		c.Skip(time.Minute)
-		for _, want := range []admin.Restored{admin.RestoreWritten, admin.RestoreSame} {
-			if got := must(c.Any().Admin().Restore(ctx, "kv", key, saved, false)); got != want {
+		for _, want := range []kinds.Restored{kinds.Written, kinds.Same} {
+			if got := must(member.Of(c.Any()).Restore(ctx, "kv", key, saved, false)); got != want {
 				t.Errorf("the restore has returned %v, want %v", got, want)
 			}
 		}

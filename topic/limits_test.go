@@ -15,6 +15,7 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/machine"
 	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
@@ -145,7 +146,7 @@ func TestEveryFailureCanBeSkipped(t *testing.T) {
 func TestRetentionAfterWrongClock(t *testing.T) {
 	log := topic.New[item]("log", topic.Options{Partitions: 1, Retention: time.Minute})
 	o, offset := alone(log), 365*24*time.Hour
-	o.Config = func(_ int, c *chainmail.Config) { c.Clock = testenv.OffsetClock(offset) }
+	o.Config = func(_ int, c *chainmail.Config) { machine.Of(c).Clock = testenv.OffsetClock(offset) }
 	bubble(t, o, func(t *testing.T, c cluster) {
 		publish(t, log, c, 0, 21, 100_000)
 		offset = 0

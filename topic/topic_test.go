@@ -17,8 +17,9 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -137,7 +138,7 @@ func TestReadFromAnyOffset(t *testing.T) {
 		ctx, x := t.Context(), c.Client()
 		publish(t, log, x, 0, count, 20_000)
 		c.Skip(0)
-		if keys := must(c.Any().List(ctx, admin.ListQuery{Type: "log", Limit: 9})).Items; len(keys) < 3 {
+		if keys := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "log", Limit: 9})).Items; len(keys) < 3 {
 			t.Fatalf("the topic has %d keys, want segments", len(keys))
 		}
 		for offset := 0; offset <= count; offset += 5 {
@@ -229,7 +230,7 @@ func TestRetention(t *testing.T) {
 				_, err := testenv.First(log.Read(ctx, c, topic.Offsets{0: 0}))
 				wantError(t, err, rpc.ErrCompacted)
 				wantError(t, handler.Seek(ctx, c, "t", topic.Offsets{0: 0}), rpc.ErrCompacted)
-				keys := must(c.Any().List(ctx, admin.ListQuery{Type: "log", Limit: 9})).Items
+				keys := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "log", Limit: 9})).Items
 				left := take(t, -1, log.ReadBackward(ctx, c, nil))
 				if len(left) != 70-int(first()) || len(keys) > 2 || name == "time" && len(keys)+len(left) > 1 {
 					t.Errorf("%d keys with %d events are left", len(keys), len(left))
@@ -329,14 +330,14 @@ func TestRestoreIntoNewCluster(t *testing.T) {
 	o, _ := poisoned(with(log, tallies), -1)
 	o.Latency = time.Millisecond
 	bubble(t, o, func(t *testing.T, c cluster) {
-		ctx, saved := t.Context(), map[string][]admin.SavedKey{}
+		ctx, saved := t.Context(), map[string][]raw.SavedKey{}
 		wantError(t, handler.Subscribe(ctx, c, "t"), nil)
 		publish(t, log, c, 0, 70, 30_000)
-		snapshot := must(c.Any().Admin().BeginSnapshot(ctx))
+		snapshot := must(member.Of(c.Any()).BeginSnapshot(ctx))
 		for _, typ := range []string{"log", "tally"} {
-			q := admin.SnapshotQuery{Snapshot: snapshot, Types: []string{typ}}
-			for page := (admin.SnapshotPage{More: true}); page.More; q.From = page.Next {
-				page = must(c.Any().Admin().ReadSnapshot(ctx, q))
+			q := raw.SnapshotQuery{Snapshot: snapshot, Types: []string{typ}}
+			for page := (raw.SnapshotPage{More: true}); page.More; q.From = page.Next {
+				page = must(member.Of(c.Any()).ReadSnapshot(ctx, q))
 				saved[typ] = append(saved[typ], page.Keys...)
 			}
 			publish(t, log, c, 70, 20, 30_000)
@@ -348,7 +349,7 @@ func TestRestoreIntoNewCluster(t *testing.T) {
 		wantError(t, c.Any().Admin().Messages().Pause(ctx), nil)
 		for typ, items := range saved {
 			for _, x := range items {
-				must(c.Any().Admin().Restore(ctx, typ, x.Key, x.Pages, true))
+				must(member.Of(c.Any()).Restore(ctx, typ, x.Key, x.Pages, true))
 			}
 		}
 		wantError(t, c.Any().Admin().Messages().Resume(ctx), nil)
@@ -382,12 +383,12 @@ func TestSubscriberCannotPassSnapshot(t *testing.T) {
 		publish(t, log, c, 0, 2, 0)
 		wantError(t, handler.Subscribe(ctx, c, "t"), nil)
 		<-begun
-		snapshot := must(c.Any().Admin().BeginSnapshot(ctx))
+		snapshot := must(member.Of(c.Any()).BeginSnapshot(ctx))
 		wantError(t, restored.Any().Admin().Messages().Pause(ctx), nil)
 		copyKey := func(typ string) {
-			q := admin.SnapshotQuery{Types: []string{typ}, Snapshot: snapshot}
-			x := must(c.Any().Admin().ReadSnapshot(ctx, q)).Keys[0]
-			must(restored.Any().Admin().Restore(ctx, typ, x.Key, x.Pages, false))
+			q := raw.SnapshotQuery{Types: []string{typ}, Snapshot: snapshot}
+			x := must(member.Of(c.Any()).ReadSnapshot(ctx, q)).Keys[0]
+			must(member.Of(restored.Any()).Restore(ctx, typ, x.Key, x.Pages, false))
 		}
 		copyKey("log")
 		publish(t, log, c, 2, 3, 0)

@@ -11,6 +11,8 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
@@ -357,10 +359,10 @@ func TestRepeatedCompensationJoinsItsOwnRun(t *testing.T) {
 		ctx := t.Context()
 		must(0, w.Start(ctx, c, "1", ""))
 		c.Skip(0)
-		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "order", Backup: true})).Items[0]
+		saved := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "order", Backup: true})).Items[0]
 		must(0, w.Cancel(ctx, c, "1"))
 		wantStatus(t, c, w, "1", workflow.Canceled, "")
-		must(c.Any().Admin().Restore(ctx, "order", "1", saved.Pages, true))
+		must(member.Of(c.Any()).Restore(ctx, "order", "1", saved.Pages, true))
 		must(0, approved.Send(ctx, c, w, "1", "")) // takes a number, so that the tag differs
 		must(0, w.Cancel(ctx, c, "1"))
 		wantStatus(t, c, w, "1", workflow.Canceled, "")

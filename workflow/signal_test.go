@@ -9,8 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )
@@ -159,10 +160,10 @@ func TestRestoreConfirmsNoLostSignal(t *testing.T) {
 		ctx := t.Context()
 		must(0, w.Start(ctx, c, "1", ""))
 		c.Skip(0)
-		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "order", Backup: true})).Items[0]
+		saved := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "order", Backup: true})).Items[0]
 		must(0, approved.Send(ctx, c, w, "1", "lost", rpc.WithIdempotencyKey("k")))
 		c.Skip(0)
-		must(c.Any().Admin().Restore(ctx, "order", "1", saved.Pages, true))
+		must(member.Of(c.Any()).Restore(ctx, "order", "1", saved.Pages, true))
 		must(0, approved.Deliver(ctx, c, w, "1", "other"))
 		wantError(t, approved.Deliver(ctx, c, w, "1", "lost", rpc.WithIdempotencyKey("k")), rpc.ErrNotFound)
 	}, w)

@@ -16,6 +16,8 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
@@ -396,7 +398,7 @@ func TestLimitBoundsAttempts(t *testing.T) {
 		testenv.Eventually(t, "3 runs have a slot, and 17 wait", func() bool {
 			return must(limit.Usage(ctx, c)) == workflow.Usage{Slots: 3, Used: 3, Waiting: 17}
 		})
-		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "service", Backup: true})).Items[0]
+		saved := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "service", Backup: true})).Items[0]
 		must(0, errors.Join(w.Terminate(ctx, c, "0"), w.Cancel(ctx, c, "10"), w.Resume(ctx, c, "11")))
 		c.Restart(c.Owner("service", "all"))
 		c.Settle()
@@ -407,7 +409,7 @@ func TestLimitBoundsAttempts(t *testing.T) {
 		}
 		want(t, "most attempts at once", most.Load(), 3)
 		c.Skip(0)
-		must(c.Any().Admin().Restore(ctx, "service", "all", saved.Pages, true)) // its holders have ended
+		must(member.Of(c.Any()).Restore(ctx, "service", "all", saved.Pages, true)) // its holders have ended
 		c.Skip(2 * time.Minute)
 		want(t, "usage", must(limit.Usage(ctx, c)), workflow.Usage{Slots: 3})
 	}, w, limit)

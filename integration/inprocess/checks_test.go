@@ -14,6 +14,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/machine"
 )
 
 func inThreeZones(i int, cfg *chainmail.Config) { cfg.Zone = fmt.Sprint("z", i%3) }
@@ -70,9 +71,9 @@ func (c shiftedClock) Wall() time.Time { return time.Now().Add(time.Duration(c))
 // A member whose clock is ahead would expire keys early. It is refused, whoever submits the change.
 func TestJoinerWithWrongClockIsRefused(t *testing.T) {
 	o := chainmailtest.Options{Config: func(i int, cfg *chainmail.Config) {
-		cfg.Clock = shiftedClock(0)
+		machine.Of(cfg).Clock = shiftedClock(0)
 		if i == 3 {
-			cfg.Clock = shiftedClock(8 * time.Hour)
+			machine.Of(cfg).Clock = shiftedClock(8 * time.Hour)
 		}
 	}}
 	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {

@@ -6,6 +6,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 )
 
@@ -14,7 +15,7 @@ func TestRestartWithCorrectedClock(t *testing.T) {
 	offset := time.Hour
 	o := chainmailtest.Options{Durable: true, Config: func(i int, c *chainmail.Config) {
 		if i == 0 {
-			c.Clock = testenv.OffsetClock(offset)
+			machine.Of(c).Clock = testenv.OffsetClock(offset)
 		}
 	}}
 	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {

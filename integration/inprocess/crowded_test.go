@@ -8,12 +8,13 @@ import (
 
 	"chainmail/actor"
 	"chainmail/actor/kv"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
 	"chainmail/transport"
@@ -51,13 +52,13 @@ func TestKeysWithOneToken(t *testing.T) {
 		if len(before) != len(names) {
 			t.Fatalf("got a list of %d keys, want %d", len(before), len(names))
 		}
-		q := admin.SnapshotQuery{From: admin.SnapshotCursor{Token: uint64(snapshot.Token(before[0]))}}
-		if page := must(c.Any().Admin().ReadSnapshot(ctx, q)); len(page.Keys) >= large {
+		q := raw.SnapshotQuery{From: raw.SnapshotCursor{Token: uint64(snapshot.Token(before[0]))}}
+		if page := must(member.Of(c.Any()).ReadSnapshot(ctx, q)); len(page.Keys) >= large {
 			t.Errorf("got a page of %d keys, want fewer than %d", len(page.Keys), large)
 		}
 		s.check("full", len(names))
 
-		id := must(c.Any().Admin().BeginSnapshot(ctx))
+		id := must(member.Of(c.Any()).BeginSnapshot(ctx))
 		c.Settle()
 		for _, name := range names[large-6 : large+6] { // their pre-images exceed a page
 			must(sendDelete.Ask(ctx, c, "d", name))
@@ -66,7 +67,7 @@ func TestKeysWithOneToken(t *testing.T) {
 		if got, _ := s.save("pre-images", id); !reflect.DeepEqual(got, before) {
 			t.Errorf("got %d keys that differ from the %d before the snapshot", len(got), len(before))
 		}
-		must(0, c.Any().Admin().EndSnapshot(ctx, id))
+		must(0, member.Of(c.Any()).EndSnapshot(ctx, id))
 		s.check("deletes", len(names))
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/machine"
 	"chainmail/internal/member"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
@@ -39,7 +40,7 @@ func (d *disks) setFree(member string, bytes uint64) { d.free.Store(member, byte
 
 // use makes a member write to these disks.
 func (d *disks) use(_ int, c *chainmail.Config) {
-	c.Disk = memberDisk{d, c.NodeID}
+	machine.Of(c).Disk = memberDisk{d, c.NodeID}
 }
 
 type memberDisk struct {

@@ -14,6 +14,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -127,7 +128,7 @@ func (d slowDisk) Write(file string, write func() error) error {
 // would pause some key for 280 ms or more. A message that is lost with a connection is sent again
 // after 125 ms, so a single restart may take that much longer.
 func TestRestartsOnSlowDisks(t *testing.T) {
-	slow := func(_ int, c *chainmail.Config) { c.Disk = slowDisk(20 * time.Millisecond) }
+	slow := func(_ int, c *chainmail.Config) { machine.Of(c).Disk = slowDisk(20 * time.Millisecond) }
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: slow})
 		for i := range c.Len() {

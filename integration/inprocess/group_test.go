@@ -10,6 +10,7 @@ import (
 	"chainmail"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
+	"chainmail/internal/machine"
 )
 
 // founders are the members that group.three starts.
@@ -51,7 +52,7 @@ func (g *group) tryLaunch(c chainmail.Config) (*chainmail.Node, error) {
 	return g.Start(c.NodeID, func(onHost *chainmail.Config) {
 		if c.BindAddr == "" {
 			c.BindAddr = onHost.BindAddr
-			c.Network = onHost.Network
+			machine.Of(&c).Network = machine.Of(onHost).Network
 			c.TLS = onHost.TLS
 		}
 		*onHost = c

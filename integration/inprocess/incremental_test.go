@@ -17,6 +17,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
 )
@@ -34,8 +35,8 @@ type snapshotSeries struct {
 // listed returns what a snapshot must have now, from the listings by name.
 func (s *snapshotSeries) listed() (keys []snapshot.Key) {
 	for _, typ := range s.types {
-		for q, more := (admin.ListQuery{Type: typ, Limit: 1000, Backup: true}), true; more; {
-			page := must(s.Node(0).List(s.t.Context(), q))
+		for q, more := (raw.ListQuery{Type: typ, Limit: 1000, Backup: true}), true; more; {
+			page := must(member.Of(s.Node(0)).List(s.t.Context(), q))
 			for _, x := range page.Items {
 				keys = append(keys, snapshot.Key{Type: typ, Key: x.Key, Pages: x.Pages})
 				q.After = x.Key
@@ -59,7 +60,7 @@ func (s *snapshotSeries) save(name string, id uint64) (keys []snapshot.Key, sent
 	}
 	var file bytes.Buffer
 	w := snapshot.NewWriter(&file, head, base)
-	for q, more := (admin.SnapshotQuery{Snapshot: id, Types: s.types, Limit: s.limit}), true; more; {
+	for q, more := (raw.SnapshotQuery{Snapshot: id, Types: s.types, Limit: s.limit}), true; more; {
 		page := must(member.Of(s.Node(0)).Scanner.ReadChanges(s.t.Context(), snapshot.NewQuery(q, known)))
 		must(0, w.Write(&page, func(snapshot.Key) {}))
 		sent += len(page.Keys)
@@ -138,7 +139,7 @@ func TestIncrementalSnapshots(t *testing.T) {
 		s.check("expiry", 1)
 
 		before := s.listed()
-		id := must(c.Any().Admin().BeginSnapshot(ctx))
+		id := must(member.Of(c.Any()).BeginSnapshot(ctx))
 		c.Settle()
 		for _, n := range []note{{"changed", "second"}, {"new", "second"}, {"deleted", ""}} {
 			must(sendNote.Ask(ctx, c, "c", n))
@@ -147,7 +148,7 @@ func TestIncrementalSnapshots(t *testing.T) {
 		if got, _ := s.save("pre-images", id); !reflect.DeepEqual(got, before) {
 			t.Errorf("got %v, want the pre-images: %v", got, before)
 		}
-		must(0, c.Any().Admin().EndSnapshot(ctx, id))
+		must(0, member.Of(c.Any()).EndSnapshot(ctx, id))
 		s.check("after pre-images", 4)
 
 		c.Change(1, 3)
@@ -184,14 +185,14 @@ func TestPreImageOfCollectedKey(t *testing.T) {
 
 		must(writeNote.Ask(ctx, c, visitor, "goes"))
 		want := s.listed()
-		id := must(c.Any().Admin().BeginSnapshot(ctx))
+		id := must(member.Of(c.Any()).BeginSnapshot(ctx))
 		c.Settle()
 		must(sendNote.Ask(ctx, c, "c", note{Key: visitor}))
 		time.Sleep(7 * time.Minute) // the idle activation ends, and then the tombstone is collected
 		if got, sent := s.save("collected", id); !reflect.DeepEqual(got, want) || sent != 1 {
 			t.Errorf("got %v, of which %d were sent, want %v and 1", got, sent, want)
 		}
-		must(0, c.Any().Admin().EndSnapshot(ctx, id))
+		must(0, member.Of(c.Any()).EndSnapshot(ctx, id))
 		s.check("next", 1)
 	})
 }
@@ -216,7 +217,7 @@ func TestSnapshotOfLargeStates(t *testing.T) {
 		s.check("full", len(keys))
 		s.check("nothing", 10)
 		before := s.listed()
-		id := must(c.Any().Admin().BeginSnapshot(ctx))
+		id := must(member.Of(c.Any()).BeginSnapshot(ctx))
 		c.Settle()
 		for _, k := range keys[50:60] {
 			must(sendNote.Ask(ctx, c, "c", note{Key: k.Key, Text: "short"})) // a message needs a pre-image

@@ -13,10 +13,11 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
 	"chainmail/internal/api"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
@@ -63,7 +64,7 @@ func TestLargestState(t *testing.T) {
 			t.Fatalf("%s, a read gives %d bytes, %v", when, len(b), err)
 		}
 		owner := c.Node(c.Owner("doc", "k")).ID()
-		p, err := c.Any().List(ctx, admin.ListQuery{Type: "doc", Member: owner, Limit: 10})
+		p, err := member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "doc", Member: owner, Limit: 10})
 		if err != nil || len(p.Items) != 1 || len(p.Items[0].Pages["B"]) < len(state) {
 			t.Fatalf("%s, a listing of %s gives %d keys, %v", when, owner, len(p.Items), err)
 		}
@@ -87,7 +88,7 @@ func TestLargestState(t *testing.T) {
 	cl := api.NewClient([]string{h.URL}, "", nil)
 	defer cl.Close()
 	var saved []snapshot.Key
-	for q, more := (admin.SnapshotQuery{Types: []string{"doc"}}), true; more; {
+	for q, more := (raw.SnapshotQuery{Types: []string{"doc"}}), true; more; {
 		page := must(cl.Snapshot(ctx, snapshot.NewQuery(q, nil)))
 		saved = append(saved, page.Keys...)
 		q.From = page.Next
@@ -152,7 +153,8 @@ func TestListingOfLargeStates(t *testing.T) {
 		found := 0
 		for m := range 3 {
 			for after := ""; ; {
-				p, err := c.Node(from).List(ctx, admin.ListQuery{Type: "kv", Member: c.Node(m).ID(), After: after, Limit: 3})
+				p, err := member.Of(c.Node(from)).List(ctx,
+					raw.ListQuery{Type: "kv", Member: c.Node(m).ID(), After: after, Limit: 3})
 				if err != nil {
 					t.Fatalf("member %d lists member %d after %q: %v", from, m, after, err)
 				}

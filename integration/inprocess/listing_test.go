@@ -10,11 +10,12 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -23,7 +24,7 @@ import (
 func listed(ctx context.Context, n *chainmail.Node, typ string, limit int) (map[string]map[string][]byte, error) {
 	out := map[string]map[string][]byte{}
 	for after, more := "", true; more; {
-		p, err := n.List(ctx, admin.ListQuery{Type: typ, After: after, Limit: limit})
+		p, err := member.Of(n).List(ctx, raw.ListQuery{Type: typ, After: after, Limit: limit})
 		if err != nil {
 			return nil, err
 		}
@@ -235,7 +236,7 @@ func TestListOfClosedMember(t *testing.T) {
 	c.Kill(0)
 	ctx, done := context.WithTimeout(t.Context(), time.Minute)
 	defer done()
-	if _, err := c.Node(0).List(ctx, admin.ListQuery{Type: "kv", Limit: 1}); !errors.Is(err, rpc.ErrClosed) {
+	if _, err := member.Of(c.Node(0)).List(ctx, raw.ListQuery{Type: "kv", Limit: 1}); !errors.Is(err, rpc.ErrClosed) {
 		t.Error(err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -18,7 +19,7 @@ import (
 func useMemory(member int, used *atomic.Uint64) func(int, *chainmail.Config) {
 	return func(i int, c *chainmail.Config) {
 		if i == member {
-			c.Memory = mebibytes{used}
+			machine.Of(c).Memory = mebibytes{used}
 		}
 	}
 }

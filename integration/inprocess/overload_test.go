@@ -16,7 +16,9 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/machine"
 	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -128,7 +130,7 @@ func TestListingOfLargeValuesReadsOnePage(t *testing.T) {
 	const keys, size = 64, 1 << 20
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) {
-			c.Memory = testenv.TinyMemory{} // no key stays in the cache
+			machine.Of(c).Memory = testenv.TinyMemory{} // no key stays in the cache
 		}})
 		for i := range keys {
 			if _, err := c.Node(0).KV().Put(t.Context(), fmt.Sprint(i), make([]byte, size)); err != nil {
@@ -141,7 +143,7 @@ func TestListingOfLargeValuesReadsOnePage(t *testing.T) {
 			return all[slices.IndexFunc(all, func(m admin.Metric) bool { return m.Name == "chainmail_store_read_records_total" })].Value
 		}
 		before := recordsRead()
-		page, err := c.Node(0).List(t.Context(), admin.ListQuery{Type: "kv", Limit: keys})
+		page, err := member.Of(c.Node(0)).List(t.Context(), raw.ListQuery{Type: "kv", Limit: keys})
 		if got := recordsRead() - before; err != nil || len(page.Items) != 4 || got > 4*keys {
 			t.Errorf("got %d keys, %.0f records read and the error %v, want 4 keys and at most %d", len(page.Items), got, err, 4*keys)
 		}
@@ -200,7 +202,7 @@ func TestExpiryKeepsUp(t *testing.T) {
 	const perSecond, seconds = 1000, 8
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) {
-			c.Memory = testenv.TinyMemory{} // no key keeps its activation
+			machine.Of(c).Memory = testenv.TinyMemory{} // no key keeps its activation
 		}})
 		for i := range perSecond * seconds {
 			if _, err := c.Node(0).KV().Put(t.Context(), fmt.Sprint(i), nil, kv.WithTTL(time.Second)); err != nil {

@@ -15,6 +15,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/member"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -103,7 +104,7 @@ var rolloutPairs = map[string]func(*pair, string){
 		p.write(key, edit{Add: 1})
 		saved, newer := p.backup("card", key, 0), map[string][]byte{kinds.SchemaPage: []byte("1")}
 		p.next()
-		_, err := p.Node(0).Admin().Restore(p.ctx, "card", key, newer, true)
+		_, err := member.Of(p.Node(0)).Restore(p.ctx, "card", key, newer, true)
 		p.wantError("a restore of the later version during the rollout", err, rpc.ErrRejected)
 		p.next()
 		p.write(key, edit{Add: 2})
@@ -157,13 +158,13 @@ var changePairs = map[string]func(*pair, string){
 	"restore": func(p *pair, key string) { // the pre-image moves with the other keys
 		p.write(key, edit{Add: 1})
 		p.Skip(0)
-		snapshot := must(p.Any().Admin().BeginSnapshot(p.ctx))
+		snapshot := must(member.Of(p.Any()).BeginSnapshot(p.ctx))
 		p.Settle() // until every engine knows of the snapshot
 		p.post("sender", order{To: key, Edits: []edit{{Add: 2}}})
 		p.wantSum(key, 300)
 		p.next()
 		p.restore("card", key, p.backup("card", key, snapshot))
-		must(0, p.Any().Admin().EndSnapshot(p.ctx, snapshot))
+		must(0, member.Of(p.Any()).EndSnapshot(p.ctx, snapshot))
 		p.wantSum(key, 100)
 	},
 }
@@ -296,7 +297,8 @@ var lossPairs = map[string]func(*pair, string){
 		p.write(key, edit{Add: 2})
 		saved := p.backup("card", key, 0)
 		p.next()
-		p.want("a restore without overwrite", must(p.Any().Admin().Restore(p.ctx, "card", key, saved, false)), admin.RestoreKept)
+		p.want("a restore without overwrite", must(member.Of(p.Any()).Restore(p.ctx, "card", key, saved, false)),
+			kinds.Kept)
 		p.restore("card", key, saved)
 		p.wantSum(key, 3)
 	},

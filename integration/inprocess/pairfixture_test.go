@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -307,13 +308,13 @@ func (p *pair) withSum(sum int) string {
 // backup returns the pages of a key. snapshot may be 0.
 func (p *pair) backup(typ, key string, snapshot uint64) map[string][]byte {
 	from := protocol.Key{Type: typ, Name: key}.Token()
-	q := admin.SnapshotQuery{Snapshot: snapshot, Types: []string{typ}, Limit: 1}
+	q := raw.SnapshotQuery{Snapshot: snapshot, Types: []string{typ}, Limit: 1}
 	q.From.Token = uint64(from)
-	saved := must(p.Any().Admin().ReadSnapshot(p.ctx, q)).Keys[0]
+	saved := must(member.Of(p.Any()).ReadSnapshot(p.ctx, q)).Keys[0]
 	p.want("the saved key", saved.Key, key)
 	return saved.Pages
 }
 
 func (p *pair) restore(typ, key string, pages map[string][]byte) {
-	must(p.Any().Admin().Restore(p.ctx, typ, key, pages, true))
+	must(member.Of(p.Any()).Restore(p.ctx, typ, key, pages, true))
 }

@@ -11,8 +11,11 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -31,17 +34,18 @@ var set = actor.Handle(alarms, "set", func(ctx context.Context, a *alarm, in tim
 var see = actor.Query(alarms, "see", func(_ context.Context, a *alarm, _ actor.None) (alarm, error) { return *a, nil })
 
 // restoreAll restores all keys of a type from one cluster to another one.
-func restoreAll(t *testing.T, from, to *chainmailtest.Cluster, typ string, overwrite bool) map[admin.Restored]int {
+func restoreAll(t *testing.T, from, to *chainmailtest.Cluster, typ string, overwrite bool) map[kinds.Restored]int {
 	t.Helper()
-	out := map[admin.Restored]int{}
+	out := map[kinds.Restored]int{}
 	for after, more := "", true; more; {
-		p, err := from.Any().List(t.Context(), admin.ListQuery{Type: typ, After: after, Limit: testenv.ByTier(3, 3, 1000), Backup: true})
+		p, err := member.Of(from.Any()).List(t.Context(),
+			raw.ListQuery{Type: typ, After: after, Limit: testenv.ByTier(3, 3, 1000), Backup: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, x := range p.Items {
 			after = x.Key
-			done, err := to.Any().Admin().Restore(t.Context(), typ, x.Key, x.Pages, overwrite)
+			done, err := member.Of(to.Any()).Restore(t.Context(), typ, x.Key, x.Pages, overwrite)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -68,10 +72,10 @@ func TestRestoredKeysAreWhole(t *testing.T) {
 			}
 		}
 		time.Sleep(3 * time.Minute)
-		if got := restoreAll(t, from, to, "alarm", false); got[admin.RestoreWritten] != 10 {
+		if got := restoreAll(t, from, to, "alarm", false); got[kinds.Written] != 10 {
 			t.Fatal(got)
 		}
-		restoreAll(t, from, to, admin.OutcomeRecords, false)
+		restoreAll(t, from, to, protocol.OutcomeType, false)
 		again := func(want int, class error) {
 			t.Helper()
 			for i := range 10 {
@@ -104,21 +108,21 @@ func TestRestoreKeepsNewerStates(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	saved, err := c.Any().List(ctx, admin.ListQuery{Type: "alarm", Limit: 10, Backup: true})
+	saved, err := member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "alarm", Limit: 10, Backup: true})
 	if err != nil || len(saved.Items) != 3 {
 		t.Fatal(saved, err)
 	}
 	if n, err := set.Ask(ctx, c, "b", time.Hour); n != 2 || err != nil {
 		t.Fatal(n, err)
 	}
-	for i, want := range []admin.Restored{admin.RestoreSame, admin.RestoreKept, admin.RestoreSame} {
+	for i, want := range []kinds.Restored{kinds.Same, kinds.Kept, kinds.Same} {
 		x := saved.Items[i]
-		if got, err := c.Any().Admin().Restore(ctx, "alarm", x.Key, x.Pages, false); got != want || err != nil {
+		if got, err := member.Of(c.Any()).Restore(ctx, "alarm", x.Key, x.Pages, false); got != want || err != nil {
 			t.Errorf("restore %s: %d, want %d; %v", x.Key, got, want, err)
 		}
 	}
 	x := saved.Items[1]
-	if got, err := c.Any().Admin().Restore(ctx, "alarm", x.Key, x.Pages, true); got != admin.RestoreWritten || err != nil {
+	if got, err := member.Of(c.Any()).Restore(ctx, "alarm", x.Key, x.Pages, true); got != kinds.Written || err != nil {
 		t.Errorf("%d %v", got, err)
 	}
 	if n, err := set.Ask(ctx, c, "b", time.Hour); n != 2 || err != nil {
@@ -177,6 +181,6 @@ func TestManyIdempotencyKeysOfOneKey(t *testing.T) {
 	check("after a failover", from)
 	to := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}, Members: 1})
 	restoreAll(t, from, to, "tally", false)
-	restoreAll(t, from, to, admin.OutcomeRecords, false)
+	restoreAll(t, from, to, protocol.OutcomeType, false)
 	check("after a restore", to)
 }

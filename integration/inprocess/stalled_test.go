@@ -13,6 +13,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 	"chainmail/transport"
 )
@@ -20,7 +21,7 @@ import (
 // dataFilter is the network of a member. While drops returns true for an address, the lanes to it lose
 // all that is written. Heartbeats, Raft and requests pass.
 type dataFilter struct {
-	chainmail.Network
+	machine.Network
 	drops func(addr string) bool
 }
 
@@ -63,7 +64,7 @@ func TestLinkThatPassesOnlyHeartbeatsIsBroken(t *testing.T) {
 				leader, second, third := g.three(func(c *chainmail.Config) {
 					joinFounders(c)
 					id := c.NodeID
-					c.Network = dataFilter{c.Network, func(addr string) bool {
+					machine.Of(c).Network = dataFilter{machine.Of(c).Network, func(addr string) bool {
 						return slices.Contains(*dropped.Load(), [2]string{id, addr})
 					}}
 				})

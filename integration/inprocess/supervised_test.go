@@ -14,6 +14,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/machine"
 	"chainmail/rpc"
 )
 
@@ -63,7 +64,8 @@ func (s *supervised) startAs(id, host string) error {
 		c.RetryJoin = hostAddrs("a", "b")
 		c.Logger = testLogger(host)
 		c.Membership.RemoveDownAfter = removeDownAfter
-		c.Raft = chainmail.Raft{} // followers must learn of each short-lived state in time
+		c.Raft = chainmail.Raft{}
+		machine.Of(c).RaftCommitTimeout = 0 // followers must learn of each short-lived state in time
 		s.disks.use(0, c)
 	})
 	return err

@@ -14,16 +14,18 @@ import (
 	"chainmail/actor/queue"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
 
 // save returns a function that restores the keys which a type has now.
 func save(t *testing.T, from *chainmailtest.Cluster, typ string) (restore func(to *chainmailtest.Cluster)) {
-	items := must(from.Any().List(t.Context(), admin.ListQuery{Type: typ, Limit: 1000, Backup: true})).Items
+	items := must(member.Of(from.Any()).List(t.Context(), raw.ListQuery{Type: typ, Limit: 1000, Backup: true})).Items
 	return func(to *chainmailtest.Cluster) {
 		for _, x := range items {
-			must(to.Any().Admin().Restore(t.Context(), typ, x.Key, x.Pages, true))
+			must(member.Of(to.Any()).Restore(t.Context(), typ, x.Key, x.Pages, true))
 		}
 	}
 }

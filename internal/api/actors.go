@@ -17,6 +17,7 @@ import (
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/schema"
 	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/scan"
 )
 
@@ -233,19 +234,20 @@ type Page struct {
 // page has no gaps: it never skips a key.
 func (h *actorHandlers) list(ctx context.Context, r *http.Request, _ NoBody) (Page, error) {
 	q := r.URL.Query()
-	member := q.Get("member")
-	if _, ok := coordinator.Of(h.node).Placement().Member(member); member != "" && !ok {
-		return Page{}, problem("unknown-member", "no member %s", member)
+	owner := q.Get("member")
+	if _, ok := coordinator.Of(h.node).Placement().Member(owner); owner != "" && !ok {
+		return Page{}, problem("unknown-member", "no member %s", owner)
 	}
 	typ := q.Get("type")
 	if !h.types.has(typ) && !h.types.isAbandoned(typ) {
 		return Page{}, problem("bad-request", "list needs a type: %s, not %q",
 			strings.Join(h.types.typeNames(), ", "), typ)
 	}
-	query := admin.ListQuery{Type: typ, Member: member, Prefix: q.Get("prefix"), After: q.Get("after"), Limit: limitParam(r)}
+	query := raw.ListQuery{Type: typ, Member: owner, Prefix: q.Get("prefix"), After: q.Get("after"),
+		Limit: limitParam(r)}
 	ctx, release := scan.WithPermit(ctx, &h.long.budget.Listings)
 	defer release()
-	p, err := h.node.List(ctx, query)
+	p, err := member.Of(h.node).List(ctx, query)
 	if err != nil {
 		return Page{}, listHints.apply(err)
 	}

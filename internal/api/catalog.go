@@ -7,13 +7,13 @@ import (
 	"strings"
 
 	"chainmail"
-	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
+	"chainmail/internal/raw"
 )
 
 // catalog looks up the actor types of a member, both the built-in ones and those of the application.
@@ -127,7 +127,7 @@ func (c *catalog) itemValue(typ string, pages map[string][]byte) (json.RawMessag
 }
 
 // page converts one page of a listing to its JSON form.
-func (c *catalog) page(typ string, p admin.ListPage) Page {
+func (c *catalog) page(typ string, p raw.ListPage) Page {
 	t, out := c.custom[typ], Page{Items: []Item{}, More: p.More}
 	for _, it := range p.Items {
 		x := Item{Name: MakeName(it.Key), Member: it.Member, Stamp: it.Stamp, Value: json.RawMessage("null")}

@@ -20,8 +20,9 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
-	"chainmail/admin"
 	"chainmail/coordinator"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 )
 
@@ -145,7 +146,7 @@ func (g *gate) state() string {
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	queues, err := g.node.List(ctx, admin.ListQuery{Type: "queue", Member: "dev", Limit: 10})
+	queues, err := member.Of(g.node).List(ctx, raw.ListQuery{Type: "queue", Member: "dev", Limit: 10})
 	if err != nil {
 		g.t.Fatal(err)
 	}

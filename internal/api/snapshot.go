@@ -6,12 +6,12 @@ import (
 	"net/http"
 	"time"
 
-	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
 )
@@ -53,12 +53,12 @@ type SnapshotRef struct {
 }
 
 func (h *actorHandlers) beginSnapshot(ctx context.Context, _ *http.Request, _ NoBody) (SnapshotRef, error) {
-	id, err := h.node.Admin().BeginSnapshot(ctx)
+	id, err := member.Of(h.node).BeginSnapshot(ctx)
 	return SnapshotRef{id}, err
 }
 
 func (h *actorHandlers) endSnapshot(ctx context.Context, _ *http.Request, q SnapshotRef) (struct{}, error) {
-	return struct{}{}, h.node.Admin().EndSnapshot(ctx, q.Snapshot)
+	return struct{}{}, member.Of(h.node).EndSnapshot(ctx, q.Snapshot)
 }
 
 // save serves one page of a snapshot. It is binary, because base64 in JSON would take more processor
@@ -80,9 +80,9 @@ func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
-	from := admin.SnapshotCursor{Token: q.From, Type: q.FromType, Key: string(q.FromKey)}
+	from := raw.SnapshotCursor{Token: q.From, Type: q.FromType, Key: string(q.FromKey)}
 	page, err := member.Of(h.node).Scanner.ReadChanges(ctx, snapshot.Query{
-		SnapshotQuery: admin.SnapshotQuery{Snapshot: q.Snapshot, Types: q.Types, From: from},
+		SnapshotQuery: raw.SnapshotQuery{Snapshot: q.Snapshot, Types: q.Types, From: from},
 		Last:          ring.Token(q.Last), Known: known,
 	})
 	if err != nil {

@@ -55,6 +55,9 @@ type Parts struct {
 	Scanner     *scan.Scanner
 	Watch       *watchdog.Watch // tracks operations that may hang
 	Store       *store.Store
+	// Crash stops the member as a crash would, for tests. Running calls are not finished, and no
+	// keys are handed over.
+	Crash func() error
 
 	// The application's callbacks from chainmail.Config. Both may be nil.
 	AllowClient func(certificate, token string) func(typ, method string) bool

@@ -11,13 +11,13 @@ import (
 	"sync"
 	"time"
 
-	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/due"
+	"chainmail/internal/raw"
 	"chainmail/internal/syncx"
 	"chainmail/ring"
 	"chainmail/rpc"
@@ -46,15 +46,16 @@ const (
 // List asks all members for the copies that they hold, and needs answers from a majority of every
 // key's replicas. It retries until ctx ends, or for 5 s if ctx has no deadline. Then it fails with
 // rpc.ErrUnavailable rather than return an incomplete list.
-func (r *Scanner) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error) {
+func (r *Scanner) List(ctx context.Context, q raw.ListQuery) (raw.ListPage, error) {
 	return r.list(ctx, listQuery{ListQuery: q, index: protocol.ByName})
 }
 
 // Scan returns one page of the keys of a type, by name as List does, or by a range of values in a
 // secondary index. It then has every key that has a value in the range throughout the call. It is
 // unavailable until a majority of every key's replicas has built the index.
-func (r *Scanner) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage, error) {
-	list := listQuery{ListQuery: admin.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit}, index: protocol.ByName}
+func (r *Scanner) Scan(ctx context.Context, q calls.ListQuery) (raw.ListPage, error) {
+	list := listQuery{ListQuery: raw.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit},
+		index: protocol.ByName}
 	if q.Index != "" {
 		list.index = protocol.ByTerm
 		list.secondary = q.Index
@@ -76,7 +77,7 @@ func (r *Scanner) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage, 
 // listQuery says which keys to list, and from which of the store's indexes. The entries of that
 // index must be in name order.
 type listQuery struct {
-	admin.ListQuery
+	raw.ListQuery
 	index     protocol.Index
 	secondary string // with protocol.ByTerm: the name of the secondary index
 	before    string // see protocol.CopyQuery
@@ -85,7 +86,7 @@ type listQuery struct {
 	skipsDuplicates bool // see calls.ListQuery
 }
 
-func (r *Scanner) list(ctx context.Context, q listQuery) (out admin.ListPage, err error) {
+func (r *Scanner) list(ctx context.Context, q listQuery) (out raw.ListPage, err error) {
 	q.Limit = max(q.Limit, 1)
 	failure := rpc.Error{Type: q.Type, Key: q.Prefix + "*", Method: "list"}
 	err = r.retry(ctx, failure, func(ctx context.Context, try int) error {
@@ -156,7 +157,7 @@ func retryLater(format string, args ...any) error {
 
 // page makes one attempt to list the next batch of keys from the members' copies. It also returns
 // the last key name that it examined.
-func (r *Scanner) page(ctx context.Context, q listQuery, try int) (out admin.ListPage, after string, err error) {
+func (r *Scanner) page(ctx context.Context, q listQuery, try int) (out raw.ListPage, after string, err error) {
 	c, err := r.newListAttempt(try, q.Type)
 	if err != nil {
 		return out, "", err
@@ -194,7 +195,7 @@ func (r *Scanner) page(ctx context.Context, q listQuery, try int) (out admin.Lis
 
 // matches reports whether a key belongs in the listing: it exists or, in a query of a secondary
 // index, still has the indexed value. Stale replicas may list keys that do not.
-func (q *listQuery) matches(x *admin.Item) bool {
+func (q *listQuery) matches(x *raw.Item) bool {
 	if q.index != protocol.ByTerm {
 		return len(x.Pages) > 0
 	}
@@ -203,7 +204,7 @@ func (q *listQuery) matches(x *admin.Item) bool {
 	return hasTerm && !(q.skipsDuplicates && string(token) == protocol.DuplicateToken)
 }
 
-func itemSize(x *admin.Item) (n int) {
+func itemSize(x *raw.Item) (n int) {
 	for name, data := range x.Pages {
 		n += protocol.PageSize(name, data)
 	}
@@ -216,8 +217,8 @@ const maxConcurrentFetches = 4
 
 // items returns the committed state of each named key for a listing, and fetches it if the
 // members' answers did not have it. Item.Pages is empty if the key does not exist.
-func (r *Scanner) items(ctx context.Context, c *listAttempt, q listQuery, names []string) ([]admin.Item, error) {
-	out, found := make([]admin.Item, len(names)), make([]foundKey, len(names))
+func (r *Scanner) items(ctx context.Context, c *listAttempt, q listQuery, names []string) ([]raw.Item, error) {
+	out, found := make([]raw.Item, len(names)), make([]foundKey, len(names))
 	for i, name := range names {
 		k := q.index.KeyOf(protocol.Key{Type: q.Type, Name: name})
 		out[i].Key = name

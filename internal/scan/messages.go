@@ -11,6 +11,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/messages"
+	"chainmail/internal/raw"
 	"chainmail/internal/syncx"
 )
 
@@ -40,7 +41,7 @@ func (r *Scanner) ListMessages(ctx context.Context, q admin.MessageQuery) (admin
 			continue
 		}
 		// Without Backup, a listing omits the pages of messages.
-		keys := admin.ListQuery{Type: typ, Limit: left, Backup: true}
+		keys := raw.ListQuery{Type: typ, Limit: left, Backup: true}
 		if typ == afterType {
 			keys.After = afterKey
 		}
@@ -68,7 +69,7 @@ func (r *Scanner) ListMessages(ctx context.Context, q admin.MessageQuery) (admin
 // listing has delayed messages and reminders, because no index has them.
 func messagesOf(ctx context.Context, r *Scanner, q admin.MessageQuery, status messages.Status) (admin.MessagePage, error) {
 	out := admin.MessagePage{Messages: []admin.Message{}}
-	page, err := r.List(ctx, admin.ListQuery{Type: q.Type, Prefix: q.Key, Backup: true})
+	page, err := r.List(ctx, raw.ListQuery{Type: q.Type, Prefix: q.Key, Backup: true})
 	if err != nil || len(page.Items) == 0 || page.Items[0].Key != q.Key {
 		return out, err
 	}

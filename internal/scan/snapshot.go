@@ -9,13 +9,13 @@ import (
 	"slices"
 	"sort"
 
-	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
+	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
 	"chainmail/rpc"
@@ -27,7 +27,7 @@ const maxSavedTypes = 2048
 
 // ReadSnapshot returns the next keys of a snapshot, in token order. It is complete in the same way
 // as List, and fails like it.
-func (r *Scanner) ReadSnapshot(ctx context.Context, q admin.SnapshotQuery) (admin.SnapshotPage, error) {
+func (r *Scanner) ReadSnapshot(ctx context.Context, q raw.SnapshotQuery) (raw.SnapshotPage, error) {
 	for {
 		page, err := r.ReadChanges(ctx, snapshot.NewQuery(q, nil))
 		if err != nil || len(page.Keys) > 0 || !page.More {
@@ -169,7 +169,7 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 	}
 	// Query.Last bounds only this page. The snapshot goes on to the last token.
 	page.More = s.endsBefore(endOf(math.MaxUint64))
-	page.Next = admin.SnapshotCursor{Token: s.last.At, Type: s.last.Key.Type, Key: s.last.Key.Name}
+	page.Next = raw.SnapshotCursor{Token: s.last.At, Type: s.last.Key.Type, Key: s.last.Key.Name}
 	return page, nil
 }
 
@@ -380,7 +380,7 @@ func (s *snapshotRead) completeKeys(ctx context.Context) ([]snapshot.Key, error)
 		for _, i := range some {
 			found = append(found, s.keys[i])
 		}
-		copies, err := s.scanner.complete(ctx, s.attempt, listQuery{ListQuery: admin.ListQuery{Backup: true}}, found)
+		copies, err := s.scanner.complete(ctx, s.attempt, listQuery{ListQuery: raw.ListQuery{Backup: true}}, found)
 		if err != nil {
 			return nil, err
 		}

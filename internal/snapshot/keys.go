@@ -9,25 +9,25 @@ import (
 	"maps"
 	"slices"
 
-	"chainmail/admin"
 	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
+	"chainmail/internal/raw"
 	"chainmail/ring"
 )
 
 // Key is one key of a snapshot.
-type Key = admin.SavedKey
+type Key = raw.SavedKey
 
 // Token returns the token of a key.
 func Token(k Key) ring.Token { return protocol.Key{Type: k.Type, Name: k.Key}.Token() }
 
 // Position returns the position of a key in protocol.ByToken.
 func Position(k Key) protocol.Position {
-	return PositionAt(admin.SnapshotCursor{Token: uint64(Token(k)), Type: k.Type, Key: k.Key})
+	return PositionAt(raw.SnapshotCursor{Token: uint64(Token(k)), Type: k.Type, Key: k.Key})
 }
 
 // PositionAt returns the position in protocol.ByToken that a cursor follows.
-func PositionAt(c admin.SnapshotCursor) protocol.Position {
+func PositionAt(c raw.SnapshotCursor) protocol.Position {
 	return protocol.Position{At: c.Token, Key: protocol.Key{Type: c.Type, Name: c.Key}}
 }
 

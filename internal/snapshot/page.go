@@ -6,9 +6,9 @@ import (
 	"slices"
 	"sort"
 
-	"chainmail/admin"
 	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
+	"chainmail/internal/raw"
 	"chainmail/ring"
 )
 
@@ -69,7 +69,7 @@ func ParseFingerprints(b []byte) (all []Fingerprint, err error) {
 
 // Query asks a member for a page of a snapshot.
 type Query struct {
-	admin.SnapshotQuery
+	raw.SnapshotQuery
 	Last ring.Token // the page ends with this token at the latest
 	// Known has the fingerprints up to Last of a snapshot of the same types, which had ended before
 	// this one began.
@@ -80,7 +80,7 @@ type Query struct {
 const maxKnown = 2048
 
 // NewQuery returns the Query for a page. base has all fingerprints of the base snapshot, if any.
-func NewQuery(q admin.SnapshotQuery, base []Fingerprint) Query {
+func NewQuery(q raw.SnapshotQuery, base []Fingerprint) Query {
 	from := sort.Search(len(base), func(i int) bool { return uint64(base[i].Bucket.Tokens().First) >= q.From.Token })
 	known := base[from:]
 	if len(known) <= maxKnown {
@@ -92,7 +92,7 @@ func NewQuery(q admin.SnapshotQuery, base []Fingerprint) Query {
 // Page answers a Query. It has all keys between Query.From and Next, except those of the
 // unchanged buckets. Its lists are sorted.
 type Page struct {
-	admin.SnapshotPage
+	raw.SnapshotPage
 	Unchanged    []Bucket      // these have the keys of the base snapshot, and any pre-images in Keys
 	Fingerprints []Fingerprint // a bucket without one is read again by the next snapshot
 }
@@ -125,7 +125,7 @@ func (p *Page) Append(dst []byte) []byte {
 func ParsePage(b []byte) (p Page, err error) {
 	r := binenc.NewReader(b)
 	p.More = r.Byte() == 1
-	p.Next = admin.SnapshotCursor{Token: r.Number(), Type: r.Text(), Key: r.Text()}
+	p.Next = raw.SnapshotCursor{Token: r.Number(), Type: r.Text(), Key: r.Text()}
 	for n := r.Number(); n > 0 && !r.Bad(); n-- {
 		p.Unchanged = append(p.Unchanged, Bucket(r.Number()))
 	}

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/admin"
 	"chainmail/internal/binenc"
+	"chainmail/internal/raw"
 )
 
 var update = flag.Bool("update", false, "write the golden file again")
@@ -269,7 +269,7 @@ func FuzzUnpack(f *testing.F) {
 }
 
 var samplePage = Page{
-	admin.SnapshotPage{Keys: sample, More: true, Next: admin.SnapshotCursor{Token: 1 << 63, Type: "kv", Key: "k"}},
+	raw.SnapshotPage{Keys: sample, More: true, Next: raw.SnapshotCursor{Token: 1 << 63, Type: "kv", Key: "k"}},
 	[]Bucket{3}, sampleFingerprints,
 }
 

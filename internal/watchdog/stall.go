@@ -2,7 +2,7 @@ package watchdog
 
 import "sync"
 
-// Disk wraps disk writes, for example to inject faults. It has the same method as chainmail.Disk.
+// Disk wraps disk writes, for example to inject faults. It has the same method as machine.Disk.
 type Disk interface {
 	Write(file string, write func() error) error
 }

@@ -17,12 +17,12 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/actor/cron"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/client"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/httpapi"
@@ -273,7 +273,8 @@ func TestReadersSeeNoMetadata(t *testing.T) {
 		ctx := actor.WithMetadata(t.Context(), map[string]string{"token": strings.Repeat(word+" ", 3)})
 		wantError(t, errorOf(spread.Ask(ctx, c, "eve", 1, rpc.WithIdempotencyKey("once"))), "")
 		c.Skip(0)
-		backup, err := c.Node(0).List(t.Context(), admin.ListQuery{Type: "account", Backup: true, Prefix: "eve"})
+		backup, err := member.Of(c.Node(0)).List(t.Context(),
+			raw.ListQuery{Type: "account", Backup: true, Prefix: "eve"})
 		if err != nil || !hasSecret(fmt.Sprintf("%s", backup.Items[0].Pages)) {
 			t.Fatalf("got the backup %v and the error %v, want stored metadata", backup, err)
 		}

@@ -13,8 +13,9 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/internal/actors/dedup"
+	internalmember "chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/rpc"
 )
 
@@ -151,12 +152,13 @@ func (w *worker) saveOrRestoreOutcomes(n *chainmail.Node) {
 	defer done()
 	switch k := w.rnd.IntN(8); {
 	case k == 0:
-		page, _ := n.List(ctx, admin.ListQuery{Type: idempotentType, Prefix: w.key, Limit: 1, Backup: true})
+		page, _ := internalmember.Of(n).List(ctx,
+			raw.ListQuery{Type: idempotentType, Prefix: w.key, Limit: 1, Backup: true})
 		if len(page.Items) == 1 && page.Items[0].Key == w.key {
 			w.savedOutcomes = page.Items[0].Pages
 		}
 	case k <= 2 && w.savedOutcomes != nil:
-		n.Admin().Restore(ctx, idempotentType, w.key, w.savedOutcomes, k == 1)
+		internalmember.Of(n).Restore(ctx, idempotentType, w.key, w.savedOutcomes, k == 1)
 	}
 }
 

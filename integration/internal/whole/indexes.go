@@ -11,10 +11,11 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/kinds"
+	internalmember "chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/rpc"
 	"chainmail/topic"
 )
@@ -106,7 +107,8 @@ func (w *worker) writeIndexed(n *chainmail.Node) {
 	w.n++
 	switch w.rnd.IntN(8) {
 	case 0:
-		if page, _ := n.List(ctx, admin.ListQuery{Type: p.typ.Name(), Prefix: w.key}); len(page.Items) > 0 {
+		if page, _ := internalmember.Of(n).List(ctx,
+			raw.ListQuery{Type: p.typ.Name(), Prefix: w.key}); len(page.Items) > 0 {
 			log.saved = page.Items[0].Pages
 		}
 		return
@@ -116,7 +118,7 @@ func (w *worker) writeIndexed(n *chainmail.Node) {
 			_ = actor.CBOR.Unmarshal(log.saved["Name"], &log.restoredName) // each saved state has one
 			w.f.restored.Store(w.key, true)
 			w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
-				if _, err := n.Admin().Restore(ctx, p.typ.Name(), w.key, log.saved, true); err != nil {
+				if _, err := internalmember.Of(n).Restore(ctx, p.typ.Name(), w.key, log.saved, true); err != nil {
 					return errors.New(err.Error()) // the member may be stopping
 				}
 				return nil

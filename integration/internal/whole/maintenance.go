@@ -16,6 +16,8 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/engine/store"
+	internalmember "chainmail/internal/member"
+	"chainmail/internal/raw"
 )
 
 // prepareMaintenance adapts s to steps with maintenanceFaults.
@@ -139,7 +141,7 @@ func (f *featureRun) restartOthers(except []int, change func(*member)) bool {
 func (f *featureRun) stayOnSchema(version int) bool {
 	time.Sleep(stepPause)
 	return f.until("list the versioned keys", func(ctx context.Context) error {
-		page, err := f.node(0).List(ctx, admin.ListQuery{Type: versionedType, Limit: 100})
+		page, err := internalmember.Of(f.node(0)).List(ctx, raw.ListQuery{Type: versionedType, Limit: 100})
 		for _, x := range page.Items {
 			if schemaVersion := string(x.Pages["@schema"]); schemaVersion != "" && schemaVersion != fmt.Sprint(version) {
 				f.found.add("schema", "%s was written in schema version %s, which a running member cannot read", x.Key, schemaVersion)

@@ -10,9 +10,10 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/actor/kv"
-	"chainmail/admin"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/host"
+	internalmember "chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/rpc"
 )
 
@@ -122,7 +123,7 @@ func (w *worker) expire(n *chainmail.Node) {
 		_, _, err := w.f.client.KV().Get(ctx, key)
 		isFound := err == nil && (wasMissing || clocksAgree && w.f.noFaultSince(began))
 		wasMissing = wasMissing || errors.Is(err, rpc.ErrNotFound)
-		page, _ := n.List(ctx, admin.ListQuery{Type: "kv", Prefix: key})
+		page, _ := internalmember.Of(n).List(ctx, raw.ListQuery{Type: "kv", Prefix: key})
 		if (isFound || wasMissing && len(page.Items) > 0) && !w.f.lostSince(began) {
 			w.f.found.add("expiry", "kv/%s is found after it has expired", key)
 		}
@@ -149,14 +150,14 @@ func (f *featureRun) checkMessages() {
 
 // sumOfBalances returns the sum of all balances in a snapshot. It fails while a sender has messages.
 func (f *featureRun) sumOfBalances(ctx context.Context, n *chainmail.Node) (sum int, err error) {
-	q := admin.SnapshotQuery{Types: []string{senders.Name()}, Limit: 100}
+	q := raw.SnapshotQuery{Types: []string{senders.Name()}, Limit: 100}
 	if _, err = subscribe.Ask(ctx, n, senderKeys[0], false); err == nil {
-		q.Snapshot, err = n.Admin().BeginSnapshot(ctx)
+		q.Snapshot, err = internalmember.Of(n).BeginSnapshot(ctx)
 	}
 	if err != nil {
 		return 0, err
 	}
-	defer n.Admin().EndSnapshot(ctx, q.Snapshot)
+	defer internalmember.Of(n).EndSnapshot(ctx, q.Snapshot)
 	keys, err := readSnapshot(ctx, n, q)
 	for _, x := range keys {
 		for name := range x.Pages {

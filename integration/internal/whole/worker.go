@@ -16,9 +16,10 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
-	"chainmail/admin"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/kinds"
+	internalmember "chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/rpc"
 )
 
@@ -218,7 +219,8 @@ func (w *worker) observe(n *chainmail.Node) {
 		}
 		break
 	}
-	if page, err := n.List(ctx, admin.ListQuery{Type: versionedType, Prefix: w.key, Limit: 1}); err == nil {
+	if page, err := internalmember.Of(n).List(ctx,
+		raw.ListQuery{Type: versionedType, Prefix: w.key, Limit: 1}); err == nil {
 		w.check("a list", len(page.Items), func(s versionedState) bool { return s.exists == (len(page.Items) > 0) })
 	}
 }
@@ -251,8 +253,8 @@ func (w *worker) watch(ctx context.Context) {
 // save takes a snapshot of one of the worker's keys.
 func (w *worker) save(n *chainmail.Node) {
 	typ := pick(w.rnd, versionedType, "lock", "queue")
-	keys, err := readSnapshot(context.Background(), n, admin.SnapshotQuery{Types: []string{typ}})
-	i := slices.IndexFunc(keys, func(x admin.SavedKey) bool { return x.Key == w.key })
+	keys, err := readSnapshot(context.Background(), n, raw.SnapshotQuery{Types: []string{typ}})
+	i := slices.IndexFunc(keys, func(x raw.SavedKey) bool { return x.Key == w.key })
 	w.allowLosses()
 	if err != nil || i < 0 || typ == versionedType && len(w.possible) > 1 {
 		return
@@ -261,9 +263,9 @@ func (w *worker) save(n *chainmail.Node) {
 }
 
 // readSnapshot returns the keys of all pages of a snapshot.
-func readSnapshot(ctx context.Context, n *chainmail.Node, q admin.SnapshotQuery) (keys []admin.SavedKey, _ error) {
+func readSnapshot(ctx context.Context, n *chainmail.Node, q raw.SnapshotQuery) (keys []raw.SavedKey, _ error) {
 	for {
-		page, err := n.Admin().ReadSnapshot(ctx, q)
+		page, err := internalmember.Of(n).ReadSnapshot(ctx, q)
 		keys = append(keys, page.Keys...)
 		if !page.More {
 			return keys, err
@@ -281,7 +283,7 @@ func (w *worker) restore(n *chainmail.Node) {
 	}
 	restore := func() error {
 		return w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
-			_, err := n.Admin().Restore(ctx, typ, w.key, saved.pages, overwrite)
+			_, err := internalmember.Of(n).Restore(ctx, typ, w.key, saved.pages, overwrite)
 			if errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, rpc.ErrUnknownOutcome) {
 				return errors.New(err.Error()) // the member may be stopping
 			}

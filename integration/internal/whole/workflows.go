@@ -10,7 +10,8 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/admin"
+	internalmember "chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )
@@ -149,8 +150,9 @@ func (w *worker) driveSaga(n *chainmail.Node) {
 		}
 		if t.saved != nil {
 			t.isRestored = true
-			n.Admin().Restore(ctx, "saga", t.id, t.saved, true)
-		} else if page, _ := n.List(ctx, admin.ListQuery{Type: "saga", Prefix: t.id, Backup: true}); len(page.Items) > 0 {
+			internalmember.Of(n).Restore(ctx, "saga", t.id, t.saved, true)
+		} else if page, _ := internalmember.Of(n).List(ctx,
+			raw.ListQuery{Type: "saga", Prefix: t.id, Backup: true}); len(page.Items) > 0 {
 			t.saved = page.Items[0].Pages
 		}
 		return nil

@@ -16,6 +16,7 @@ import (
 	"chainmail"
 	"chainmail/chainmailtest"
 	"chainmail/internal/logging"
+	"chainmail/internal/machine"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -169,6 +170,7 @@ func (w *world) configure(i int, m *member, c *chainmail.Config) {
 	// calls would wait for followers that learn each placement late.
 	if s.hasStep(lifecycleFaults...) {
 		c.Raft = chainmail.Raft{}
+		machine.Of(c).RaftCommitTimeout = 0
 	}
 	if i < s.Founders && !s.ByHand {
 		c.BootstrapExpect = s.Founders
@@ -188,14 +190,14 @@ func (w *world) configure(i int, m *member, c *chainmail.Config) {
 			m.disk.smallDir = m.dir
 		}
 		c.Store = chainmail.StorePebble
-		c.Disk = m.disk
+		machine.Of(c).Disk = m.disk
 	}
 	if s.Seed%2 == 1 {
-		c.Memory = testenv.TinyMemory{}
+		machine.Of(c).Memory = testenv.TinyMemory{}
 	}
 	skew := s.Clocks[i%len(s.Clocks)]
 	skew.Offset += m.clockShift
-	c.Clock = clock{skew, w.began, &w.skipped}
+	machine.Of(c).Clock = clock{skew, w.began, &w.skipped}
 }
 
 // clock is a member's clock, which has drifted since began.
@@ -423,7 +425,7 @@ func (w *world) close() {
 	w.watches.Wait()
 }
 
-// disk is a chainmail.Disk on which the writes of copies can hang or fail. It can also be full.
+// disk is a machine.Disk on which the writes of copies can hang or fail. It can also be full.
 type disk struct {
 	isFull   atomic.Bool
 	smallDir string // if not "", the disk is also full while this data directory has an archive

@@ -4,9 +4,9 @@ import (
 	"context"
 	"testing"
 
-	"chainmail/admin"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/changes"
+	"chainmail/internal/raw"
 )
 
 // FuzzScanRequest parses a client's scan. It must need the permission for what it will read.
@@ -40,7 +40,7 @@ func (a fixedAnswer) Do(context.Context, Call) (protocol.Result, error) {
 }
 
 func FuzzListPage(f *testing.F) {
-	f.Add(AppendPage(nil, admin.ListPage{More: true, Items: []admin.Item{{Key: "k", Pages: map[string][]byte{"N": {1}}}}}))
+	f.Add(AppendPage(nil, raw.ListPage{More: true, Items: []raw.Item{{Key: "k", Pages: map[string][]byte{"N": {1}}}}}))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		page, _ := ListPage(t.Context(), fixedAnswer{body: body}, ListQuery{})
 		if len(page.Items) > len(body) || page.More && page.Items == nil {

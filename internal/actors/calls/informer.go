@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/raw"
 	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
@@ -243,7 +243,7 @@ func (w *informer) read(ctx context.Context, key string) error {
 	return w.set(key, protocol.Stamp{}, nil)
 }
 
-func (w *informer) list(ctx context.Context, q ListQuery) (admin.ListPage, error) {
+func (w *informer) list(ctx context.Context, q ListQuery) (raw.ListPage, error) {
 	ctx, done := context.WithTimeout(ctx, watchTimeout)
 	defer done()
 	q.Type = w.prefix.Type
@@ -307,7 +307,7 @@ func (w *informer) endListing() error {
 // setListed records a state that a listing has returned and yields it if it has changed, even if
 // its stamp is older than the known one. It was read after everything in w.view, so it is older
 // only if writes were declared lost.
-func (w *informer) setListed(x *admin.Item) error {
+func (w *informer) setListed(x *raw.Item) error {
 	stamp, err := kinds.ParseStamp(x.Stamp)
 	if err != nil {
 		return err

@@ -7,11 +7,11 @@ import (
 	"maps"
 	"strings"
 
-	"chainmail/admin"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/binenc"
+	"chainmail/internal/raw"
 )
 
 // A scan is a call about many keys of a type. Its Key.Name is a prefix, which may be empty. No actor runs
@@ -86,7 +86,7 @@ const MaxPageBytes = 4 << 20
 
 // AppendPage encodes one response of a paginated listing of keys. It omits the owners of the keys.
 // It also deletes their internal state pages, such as reminders, from the argument.
-func AppendPage(dst []byte, page admin.ListPage) []byte {
+func AppendPage(dst []byte, page raw.ListPage) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
 	for _, x := range page.Items {
@@ -108,33 +108,33 @@ func AppendPage(dst []byte, page admin.ListPage) []byte {
 }
 
 // ListPage fetches one batch of a paginated listing of keys, with their states.
-func ListPage(ctx context.Context, s Sender, q ListQuery) (page admin.ListPage, _ error) {
+func ListPage(ctx context.Context, s Sender, q ListQuery) (page raw.ListPage, _ error) {
 	r, err := s.Do(ctx, q.call())
 	if err != nil {
 		return page, err
 	}
 	in := binenc.NewReader(r.Body)
 	for page.More = in.Byte() == 1; in.More(); {
-		page.Items = append(page.Items, admin.Item{Key: in.Text(), Stamp: in.Text(), Pages: in.Pages()})
+		page.Items = append(page.Items, raw.Item{Key: in.Text(), Stamp: in.Text(), Pages: in.Pages()})
 	}
 	// Callers continue after the last item. Without one, they would repeat this query forever.
 	if in.Bad() || page.More && len(page.Items) == 0 {
-		return admin.ListPage{}, fmt.Errorf("list %s: cannot decode an answer of %d bytes", q.Type, len(r.Body))
+		return raw.ListPage{}, fmt.Errorf("list %s: cannot decode an answer of %d bytes", q.Type, len(r.Body))
 	}
 	return page, nil
 }
 
 // List yields all keys that q selects, with their states. It fetches them in batches that begin
 // small, because many callers stop early.
-func List(ctx context.Context, s Sender, q ListQuery) iter.Seq2[admin.Item, error] {
+func List(ctx context.Context, s Sender, q ListQuery) iter.Seq2[raw.Item, error] {
 	const firstLimit = 100
-	return func(yield func(admin.Item, error) bool) {
+	return func(yield func(raw.Item, error) bool) {
 		q := q
 		for q.Limit = firstLimit; ; q.Limit = min(4*q.Limit, MaxListItems) {
 			page, err := ListPage(ctx, s, q)
 			if err != nil {
 				// The page is empty and has no More, so this is the last yield.
-				yield(admin.Item{}, err)
+				yield(raw.Item{}, err)
 			}
 			for _, x := range page.Items {
 				q.After = x.Key

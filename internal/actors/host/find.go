@@ -6,9 +6,9 @@ import (
 	"iter"
 	"strings"
 
-	"chainmail/admin"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/raw"
 	"chainmail/rpc"
 )
 
@@ -26,7 +26,7 @@ type FindQuery struct {
 // Hit is a key that a query of a secondary index has found, with its state, its indexed value and
 // the position from which to continue the query.
 type Hit struct {
-	admin.Item
+	raw.Item
 	Value, Cursor string
 }
 

@@ -48,7 +48,7 @@ func Eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// OffsetClock simulates clock skew in tests. It is a chainmail.Clock that is ahead of time.Now by
+// OffsetClock simulates clock skew in tests. It is a machine.Clock that is ahead of time.Now by
 // this duration.
 type OffsetClock time.Duration
 
@@ -56,7 +56,7 @@ type OffsetClock time.Duration
 func (c OffsetClock) Now() time.Time { return time.Now().Add(time.Duration(c)) }
 
 // TinyMemory makes a member in a test cache only a few keys, by reporting a tiny memory limit. Use
-// it as chainmail.Config.Memory.
+// it as a machine.Memory.
 type TinyMemory struct{}
 
 // Usage reports a memory limit of 32 KiB, none of which is used.
