@@ -137,6 +137,9 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	if err != nil {
 		return restored{}, err
 	}
+	if err := api.CheckRestore(x.PageVersion(), p.Cluster()); err != nil {
+		return restored{}, err
+	}
 	var unknown []string
 	for _, t := range x.Types {
 		// No program registers the type of outcome records.
@@ -152,7 +155,8 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	case len(x.Types) == 0 && len(args) > 1 && len(missing) == 0:
 		return restored{}, usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
-	r := restorer{cli: c, client: cl, options: o, done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing))}}
+	r := restorer{cli: c, client: cl, options: o, clusterVersion: x.PageVersion(),
+		done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing))}}
 	// restoreAll resumes what it pauses, so it must not touch a pause that was there before. A single
 	// key is restored in one write, and needs no pause.
 	needsPause := len(args) < 3 && !p.Delivery.Paused && !o.DryRun
@@ -211,8 +215,9 @@ func repeatHint(o api.RestoreOptions) string {
 // restorer writes the keys of a snapshot to a cluster.
 type restorer struct {
 	*cli
-	client  *api.Client
-	options api.RestoreOptions
+	client         *api.Client
+	options        api.RestoreOptions
+	clusterVersion int // of the snapshot's pages
 
 	mu   sync.Mutex
 	done restored
@@ -269,7 +274,7 @@ func (r *restorer) restore(ctx context.Context, path string, want func(snapshot.
 }
 
 func (r *restorer) send(ctx context.Context, keys []snapshot.Key) error {
-	n, err := r.client.Restore(ctx, keys, r.options)
+	n, err := r.client.Restore(ctx, keys, r.clusterVersion, r.options)
 	if err != nil {
 		others := plural.Of(len(keys)-1, "more key", "more keys")
 		return fmt.Errorf("%s/%s and %s: %w", keys[0].Type, keys[0].Key, others, err)

@@ -22,6 +22,7 @@ import (
 	"chainmail/internal/disk"
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
+	"chainmail/internal/upgrade"
 )
 
 func snapshotCmd(c *cli) *cobra.Command {
@@ -61,6 +62,9 @@ func (c *cli) printContent(x *content) error {
 		if x.Base != nil {
 			fmt.Fprintf(w, ", based on %s, whose keys are included below", x.Base.File)
 		}
+		if x.ClusterVersion != 0 {
+			fmt.Fprintf(w, "\ncluster version %d, saved by Chainmail %s", x.ClusterVersion, oneLine(x.Chainmail))
+		}
 		if x.Uncoordinated {
 			fmt.Fprint(w, "\nwarning: ", uncoordinatedWarning)
 		}
@@ -77,7 +81,7 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 	overwrite := cmd.Flags().Bool("overwrite", false, "replace the file if it exists")
 	only := cmd.Flags().StringSlice("type", nil, "only keys of this type; may be repeated")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		head := snapshot.Head{ID: coordinator.NewKey(), Began: time.Now().UTC()}
+		head := snapshot.Head{ID: coordinator.NewKey(), Began: time.Now().UTC(), Chainmail: Version}
 		var base *snapshot.Chain
 		if *since != "" {
 			*since = followLink(*since)
@@ -100,15 +104,17 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 			return usage("%s exists, and later snapshots may need it; name another file, or add --overwrite", args[0])
 		}
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			out := &content{File: args[0], Types: []typeContent{}}
-			err := replaceFile(args[0], func(f *os.File) error {
-				s := saver{cli: c, client: cl, base: base, content: out}
-				return s.save(ctx, f, head, *only)
-			})
-			if err != nil {
-				return err
+			for {
+				s := saver{cli: c, client: cl, base: base, content: &content{File: args[0], Types: []typeContent{}}}
+				err := replaceFile(args[0], func(f *os.File) error { return s.save(ctx, f, head, *only) })
+				if err == nil {
+					return c.printContent(s.content)
+				}
+				if !errors.Is(err, errFinalized) {
+					return err
+				}
+				c.say("%v, so it starts over", err)
 			}
-			return c.printContent(out)
 		})
 	}
 	return cmd
@@ -172,24 +178,34 @@ type saver struct {
 	running api.SnapshotRef
 }
 
-func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only []string) error {
-	// Let the member catch up with the leader first: one that has just started or is partitioned
-	// may not know all actor types. A missing leader is not an error, because no types can be
-	// added without one.
-	var why *api.Problem
+// errFinalized means that the cluster version has risen since the header was written.
+var errFinalized = errors.New("an upgrade was finalized during the save")
+
+// currentPlacement lets the member catch up with the leader first. One that has just started or is
+// partitioned may not know all actor types, or the cluster version. A missing leader is not an
+// error, because neither can change without one.
+func (s *saver) currentPlacement(ctx context.Context) (membership.Placement, error) {
 	first, done := context.WithTimeout(ctx, s.timeout)
 	defer done()
-	if _, err := api.GetCurrentStatus.Call(first, s.client, nil); err != nil &&
-		!(errors.As(err, &why) && exitCodeOf(why) == exitNoLeader) {
-		return err
+	_, err := api.GetCurrentStatus.Call(first, s.client, nil)
+	if why, ok := errors.AsType[*api.Problem](err); err != nil && (!ok || exitCodeOf(why) != exitNoLeader) {
+		return membership.Placement{}, err
 	}
-	p, err := s.placement(ctx, s.client)
+	return s.placement(ctx, s.client)
+}
+
+func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only []string) error {
+	p, err := s.currentPlacement(ctx)
 	if err != nil {
 		return err
 	}
 	if p.ClusterID == "" {
 		return fail(exitNoLeader, "set --http-addr to members of the cluster",
 			"nothing was saved, because the asked member knows no cluster")
+	}
+	head.ClusterVersion = p.Cluster()
+	if err := s.checkVersion(head); err != nil {
+		return err
 	}
 	// The placement does not list the type of outcome records, so it is left out and added again.
 	types, err := clusterTypes(p.Replicas, slices.DeleteFunc(slices.Clone(only), isRecordType)...)
@@ -214,12 +230,38 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 		head.Members = append(head.Members, m.ID)
 	}
 	s.content.Head = head
-	if err := s.saveKeys(ctx, f, head); err != nil {
+	err = s.saveKeys(ctx, f, head)
+	if why, ok := errors.AsType[*api.Problem](err); ok && why.Code == "cluster-version" {
+		return errFinalized
+	}
+	if err != nil {
 		return err
+	}
+	// The member that has sent the last pages may have lagged behind their owners.
+	if p, err = s.currentPlacement(ctx); err != nil {
+		return err
+	}
+	if p.Cluster() > head.ClusterVersion {
+		return errFinalized
 	}
 	if s.content.needsRecords && !slices.ContainsFunc(types, isRecordType) {
 		s.say("warning: some outcomes of idempotency keys are not saved, so those calls would run again after a restore; "+
 			"add --type %s", protocol.OutcomeType)
+	}
+	return nil
+}
+
+// checkVersion returns an error unless this binary can write a file with the header h.
+func (s *saver) checkVersion(h snapshot.Head) error {
+	switch {
+	case !upgrade.Supported().Has(h.ClusterVersion):
+		return fail(exitFailed, "use the binary that the members run",
+			"nothing was saved, because the cluster has version %d, and this binary supports %s",
+			h.ClusterVersion, upgrade.Supported())
+	case s.base != nil && s.base.PageVersion() != h.ClusterVersion:
+		return fail(exitUsage, "save a full snapshot, without --since",
+			"%s has pages of cluster version %d, and the cluster has version %d",
+			h.Base.File, s.base.PageVersion(), h.ClusterVersion)
 	}
 	return nil
 }
@@ -270,7 +312,7 @@ func (s *saver) saveKeys(ctx context.Context, f io.Writer, head snapshot.Head) (
 	w := snapshot.NewWriter(f, head, s.base)
 	q := raw.SnapshotQuery{Snapshot: s.running.Snapshot, Types: head.SavedTypes}
 	for {
-		page, err := s.client.Snapshot(ctx, snapshot.NewQuery(q, known))
+		page, err := s.client.Snapshot(ctx, snapshot.NewQuery(q, known), head.ClusterVersion)
 		if err != nil {
 			return err
 		}
@@ -342,6 +384,9 @@ func verify(path string, want func(snapshot.Key) bool) (*content, error) {
 }
 
 func badSnapshot(err error) error {
+	if errors.Is(err, snapshot.ErrVersion) {
+		return fail(exitFailed, "", "%w", err) // it has its own remedy
+	}
 	code := exitFailed
 	if errors.Is(err, os.ErrNotExist) {
 		code = exitUsage

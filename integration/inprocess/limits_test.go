@@ -20,6 +20,7 @@ import (
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
+	"chainmail/internal/upgrade"
 	"chainmail/rpc"
 )
 
@@ -89,7 +90,7 @@ func TestLargestState(t *testing.T) {
 	defer cl.Close()
 	var saved []snapshot.Key
 	for q, more := (raw.SnapshotQuery{Types: []string{"doc"}}), true; more; {
-		page := must(cl.Snapshot(ctx, snapshot.NewQuery(q, nil)))
+		page := must(cl.Snapshot(ctx, snapshot.NewQuery(q, nil), upgrade.Supported().Newest))
 		saved = append(saved, page.Keys...)
 		q.From = page.Next
 		more = page.More
@@ -97,7 +98,7 @@ func TestLargestState(t *testing.T) {
 	if _, err := put.Ask(ctx, c, "k", nil); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := cl.Restore(ctx, saved, api.RestoreOptions{Overwrite: true}); n.Written != 1 || err != nil {
+	if n, err := cl.Restore(ctx, saved, 1, api.RestoreOptions{Overwrite: true}); n.Written != 1 || err != nil {
 		t.Fatalf("restored %+v, %v", n, err)
 	}
 	check("after a restore")

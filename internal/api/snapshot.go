@@ -25,12 +25,29 @@ type SnapshotPageRequest struct {
 	FromKey  []byte   `json:"from_key,omitempty"`
 	Last     uint64   `json:"last,string"`
 	Known    []byte   `json:"known,omitempty"` // see snapshot.AppendFingerprints
+	// ClusterVersion is that of the snapshot's file; see pageVersion.
+	ClusterVersion pageVersion `json:"cluster_version,omitempty"`
 }
+
+// pageVersion is the cluster version of the pages that a request reads or writes. Version 1 is sent
+// as 0 and left out, because Chainmail 0.1.0 does not send the field, and refuses it.
+type pageVersion int
+
+func newPageVersion(clusterVersion int) pageVersion {
+	if clusterVersion == 1 {
+		return 0
+	}
+	return pageVersion(clusterVersion)
+}
+
+func (v pageVersion) number() int { return max(int(v), 1) }
 
 // RestoreRequest is a request to restore a batch of keys from a snapshot.
 type RestoreRequest struct {
 	Keys []byte `json:"keys"` // see snapshot.Pack
 	RestoreOptions
+	// ClusterVersion is that of the snapshot's file; see pageVersion.
+	ClusterVersion pageVersion `json:"cluster_version,omitempty"`
 }
 
 // RestoreOptions say what a restore may do.
@@ -88,11 +105,33 @@ func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return listHints.apply(err)
 	}
+	// This comes after the read, because an upgrade may have been finalized during it.
+	if now := coordinator.Of(h.node).Placement().Cluster(); now > q.ClusterVersion.number() {
+		p := problem("cluster-version", "the cluster has version %d, and the file would say %d",
+			now, q.ClusterVersion.number())
+		p.Hint = "save the snapshot again, with the binary that the members run"
+		return p
+	}
 	return sendBody(w, r, http.StatusOK, binaryMedia, page.Append(nil))
+}
+
+// CheckRestore returns an error unless a cluster with the cluster version have may store pages of
+// the version want.
+func CheckRestore(want, have int) error {
+	if want <= have {
+		return nil
+	}
+	p := problem("cluster-version", "nothing was restored, because the snapshot has pages of cluster version %d, "+
+		"and the cluster has version %d", want, have)
+	p.Hint = "upgrade all members, and run: cluster upgrade finalize"
+	return p
 }
 
 // restore writes a batch of keys from a snapshot. It is safe to repeat.
 func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreRequest) (Restored, error) {
+	if err := CheckRestore(q.ClusterVersion.number(), coordinator.Of(h.node).Placement().Cluster()); err != nil {
+		return Restored{}, err
+	}
 	var call calls.Call
 	if err := readCallOptions(r, &call); err != nil {
 		return Restored{}, err
@@ -143,11 +182,11 @@ const (
 	restoreTimeout      = 2 * time.Minute
 )
 
-// Snapshot returns a page of a snapshot.
-func (c *Client) Snapshot(ctx context.Context, q snapshot.Query) (snapshot.Page, error) {
+// Snapshot returns a page of a snapshot. It fails if the cluster has a higher version than the given one.
+func (c *Client) Snapshot(ctx context.Context, q snapshot.Query, clusterVersion int) (snapshot.Page, error) {
 	in := SnapshotPageRequest{Snapshot: q.Snapshot, Types: q.Types, Last: uint64(q.Last),
 		From: q.From.Token, FromType: q.From.Type, FromKey: []byte(q.From.Key),
-		Known: snapshot.AppendFingerprints(nil, q.Known)}
+		Known: snapshot.AppendFingerprints(nil, q.Known), ClusterVersion: newPageVersion(clusterVersion)}
 	var out binaryBody
 	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
 		return readSnapshot.callInto(ctx, c, in, &out)
@@ -158,9 +197,10 @@ func (c *Client) Snapshot(ctx context.Context, q snapshot.Query) (snapshot.Page,
 	return snapshot.ParsePage(out)
 }
 
-// Restore restores a batch of keys from a snapshot, as far as o allows.
-func (c *Client) Restore(ctx context.Context, keys []snapshot.Key, o RestoreOptions) (out Restored, err error) {
-	q := RestoreRequest{Keys: snapshot.Pack(keys), RestoreOptions: o}
+// Restore restores a batch of keys from a snapshot with the given cluster version, as far as o allows.
+func (c *Client) Restore(ctx context.Context, keys []snapshot.Key, clusterVersion int, o RestoreOptions,
+) (out Restored, err error) {
+	q := RestoreRequest{Keys: snapshot.Pack(keys), RestoreOptions: o, ClusterVersion: newPageVersion(clusterVersion)}
 	request := sharedRequest{id: coordinator.NewKey()}
 	send := func(ctx context.Context) error {
 		out, err = restoreKeys.Call(context.WithValue(ctx, sharedRequestKey{}, request), c, q)

@@ -13,6 +13,8 @@ import (
 	"io"
 	"strings"
 	"time"
+
+	"chainmail/internal/upgrade"
 )
 
 // Head is the header of a snapshot file.
@@ -27,6 +29,23 @@ type Head struct {
 	// messages have run, so a restore can lose or repeat some.
 	Uncoordinated bool  `json:"uncoordinated,omitempty"`
 	Base          *Base `json:"base,omitempty"` // nil for a full snapshot
+	// ClusterVersion is that of the cluster while the keys were read, so no page needs a higher one.
+	// Chainmail 0.1.0 did not record it; see PageVersion.
+	ClusterVersion int `json:"cluster_version,omitempty"`
+	// Chainmail is the version of the command that has saved the file. It is only for people.
+	Chainmail string `json:"chainmail,omitempty"`
+}
+
+// PageVersion returns the cluster version that a cluster must have to store the snapshot's pages.
+func (h Head) PageVersion() int { return max(h.ClusterVersion, 1) }
+
+// firstLine returns the beginning of the file. Chainmail 0.1.0 ignores the fields of a Head that it
+// does not know. So only another format keeps it from restoring pages that it cannot read.
+func (h Head) firstLine() string {
+	if h.PageVersion() == 1 {
+		return magic + formatOfVersion1
+	}
+	return magic + formatOfLaterVersions
 }
 
 // Base names the earlier snapshot that an incremental one needs.
@@ -43,8 +62,12 @@ type End struct {
 }
 
 const (
-	magic   = "chainmail snapshot "
-	version = "2\n"
+	magic = "chainmail snapshot "
+
+	// The formats of files. The last two differ only in this number; see Head.firstLine.
+	retiredFormat         = "1\n"
+	formatOfVersion1      = "2\n"
+	formatOfLaterVersions = "3\n"
 
 	headKind         = 'h'
 	keysKind         = 'k'
@@ -56,8 +79,8 @@ const (
 )
 
 var (
-	// ErrVersion is the error for a file of another version.
-	ErrVersion = errors.New("the snapshot has a format that this version does not know")
+	// ErrVersion is the error for a file or for pages that this version cannot read.
+	ErrVersion = errors.New("this version of Chainmail cannot read the snapshot")
 	// ErrShort is the error for a file that ends too early.
 	ErrShort = errors.New("the snapshot is not complete: its end is missing")
 
@@ -82,22 +105,34 @@ type reader struct {
 // newReader reads the Head of a snapshot.
 func newReader(r io.Reader) (*reader, error) {
 	in := &reader{r: bufio.NewReaderSize(r, 1<<16), sum: sha256.New()}
-	b, err := in.read(len(magic + version))
-	switch text := string(b); {
-	case err != nil && !strings.HasPrefix(magic+version, text):
+	b, err := in.read(len(magic + formatOfVersion1))
+	line := string(b)
+	format, hasMagic := strings.CutPrefix(line, magic)
+	switch {
+	case !hasMagic && !strings.HasPrefix(magic, line):
 		return nil, fmt.Errorf("%w: it does not begin like one", ErrDamaged)
 	case err != nil:
 		return nil, err
-	case !strings.HasPrefix(text, magic):
-		return nil, fmt.Errorf("%w: it does not begin like one", ErrDamaged)
-	case text != magic+version:
-		return nil, fmt.Errorf("%w: %q", ErrVersion, text[len(magic):])
+	case format == retiredFormat:
+		return nil, fmt.Errorf("%w: it has file format 1, which is older than commit 3b686522; "+
+			"restore it with the binary that has saved it, and copy the data through your program", ErrVersion)
+	case format != formatOfVersion1 && format != formatOfLaterVersions:
+		return nil, fmt.Errorf("%w: it has file format %q; use the version that has saved it, or a later one",
+			ErrVersion, strings.TrimSpace(format))
 	}
 	kind, b, err := in.block()
-	if err == nil && (kind != headKind || json.Unmarshal(b, &in.head) != nil) {
-		err = fmt.Errorf("%w: it has no head", ErrDamaged)
+	switch h := &in.head; {
+	case err != nil:
+		return nil, err
+	case kind != headKind || json.Unmarshal(b, h) != nil:
+		return nil, fmt.Errorf("%w: it has no head", ErrDamaged)
+	case line != h.firstLine():
+		return nil, fmt.Errorf("%w: its format does not fit cluster version %d", ErrDamaged, h.PageVersion())
+	case h.PageVersion() > upgrade.Supported().Newest:
+		return nil, fmt.Errorf("%w: it has pages of cluster version %d, and this binary supports %s; "+
+			"use Chainmail %s or later", ErrVersion, h.PageVersion(), upgrade.Supported(), h.Chainmail)
 	}
-	return in, err
+	return in, nil
 }
 
 // read returns the next n bytes. It allocates only as data arrives, so a corrupt length cannot

@@ -104,7 +104,7 @@ func TestDamage(t *testing.T) {
 		}
 	}
 	for want, b := range map[error][]byte{
-		ErrVersion: append([]byte("chainmail snapshot 1\n"), whole[len(magic+version):]...),
+		ErrVersion: append([]byte("chainmail snapshot 1\n"), whole[len(magic+formatOfVersion1):]...),
 		ErrDamaged: append(bytes.Clone(whole), 0),
 	} {
 		if _, _, err := read(b); !errors.Is(err, want) {
@@ -294,4 +294,20 @@ func FuzzPage(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestFormatFollowsClusterVersion(t *testing.T) {
+	if b := write(t, Head{ClusterVersion: 1}); !bytes.HasPrefix(b, []byte("chainmail snapshot 2\n")) {
+		t.Errorf("got %.21q for cluster version 1, want the format that 0.1.0 reads", b)
+	}
+	whole := write(t, Head{})[len(magic+formatOfVersion1):]
+	for want, b := range map[string][]byte{
+		"file format 1, which is older": append([]byte("chainmail snapshot 1\n"), whole...),
+		`file format "4"`:               append([]byte("chainmail snapshot 4\n"), whole...),
+		"cluster version 200":           write(t, Head{ClusterVersion: 200}),
+	} {
+		if _, _, err := read(b); !errors.Is(err, ErrVersion) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want ErrVersion with %q", err, want)
+		}
+	}
 }

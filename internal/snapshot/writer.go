@@ -32,7 +32,7 @@ type Writer struct {
 func NewWriter(w io.Writer, h Head, base *Chain) *Writer {
 	sum := sha256.New()
 	out := &Writer{w: io.MultiWriter(w, sum), sum: sum, base: base}
-	out.write([]byte(magic + version))
+	out.write([]byte(h.firstLine()))
 	out.writeJSON(headKind, h)
 	return out
 }
