@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sync"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/budget"
@@ -53,8 +54,8 @@ func shares(b *budget.Budget, l Limits) (fixed, borrowing []share) {
 		{"changes", &b.Changes, 2, 32 << 20},
 		{"loads", &b.Loads, 2, 64 << 20},
 		// Strangers can fill these two.
-		{"http_headers", &budget.HTTPHeaders, 1, budget.MaxHTTPHeaders},
-		{"application_requests", &budget.ApplicationRequests, 1, budget.MaxApplicationRequests},
+		{"http_headers", &b.HTTPHeaders, 1, 64 << 20},
+		{"application_requests", &b.ApplicationRequests, 1, budget.MaxApplicationRequests},
 	}
 	borrowing = []share{
 		{"replication", &b.Replication, 2, 256 << 20},
@@ -67,7 +68,7 @@ func shares(b *budget.Budget, l Limits) (fixed, borrowing []share) {
 		{"client_requests", &b.ClientRequests, 1, 2 * l.ClientBytes}, // one connection gets half of an account
 		{"client_answers", &b.ClientAnswers, 1, 2 * l.ClientBytes},
 		{"http_requests", &b.HTTPRequests, 1, l.QueuedBytes},
-		{"http_answers", &budget.HTTPAnswers, 1, budget.MaxHTTPAnswers},
+		{"http_answers", &b.HTTPAnswers.Account, 1, budget.MaxHTTPAnswers},
 		{"http_watchers", &b.HTTPWatchers, 1, l.QueuedBytes},
 	}
 	return fixed, borrowing
@@ -118,14 +119,14 @@ func (n *parts) adoptLimits(l Limits) Limits {
 		if l.Memory == 0 && watchdog.ProgramLimit() == 0 {
 			l.Memory = watchdog.CgroupLimit()
 		}
-		n.caller.Memory.Process.Set(l.Memory)
+		n.limitProcess(l.Memory)
 	}
 	if share := descriptors.Current().Clients; share < l.ClientConnections {
 		n.log.Warn("few file descriptors, so this member accepts fewer clients; "+descriptors.Remedy,
 			"limit", descriptors.Limit(), "client_connections", share)
 		l.ClientConnections = share
 	}
-	b := &n.caller.Budget
+	b := &n.budget
 	poolBytes := setBudget(b, l, n.memoryLimit(l))
 	if n.memoryLimit(l) > 0 {
 		l.QueuedBytes = b.Mailboxes.Limit()
@@ -140,10 +141,20 @@ func (n *parts) adoptLimits(l Limits) Limits {
 	return l
 }
 
+// processLimitMu keeps the limit of the process and budget.Process in step.
+var processLimitMu sync.Mutex
+
+// limitProcess sets the limit in bytes that this member asks of the process, or 0 for none.
+func (n *parts) limitProcess(bytes int64) {
+	processLimitMu.Lock()
+	defer processLimitMu.Unlock()
+	setBudget(&budget.Process, DefaultLimits(), n.caller.Memory.Process.Set(bytes))
+}
+
 // accounts returns the accounts of the member's budget by their names.
 func (n *parts) accounts() map[string]*budget.Account {
 	all := map[string]*budget.Account{}
-	fixed, borrowing := shares(&n.caller.Budget, Limits{})
+	fixed, borrowing := shares(&n.budget, Limits{})
 	for _, s := range slices.Concat(fixed, borrowing) {
 		all[s.name] = s.account
 	}
@@ -152,7 +163,7 @@ func (n *parts) accounts() map[string]*budget.Account {
 
 // checkNewMemory returns an error if a running member cannot keep to a limit.
 func (n *parts) checkNewMemory(bytes int64) error {
-	if lowest := 2 * int64(n.caller.Budget.BlockCache.Used()); bytes > 0 && bytes < lowest {
+	if lowest := 2 * int64(n.budget.BlockCache.Used()); bytes > 0 && bytes < lowest {
 		return fmt.Errorf("member %s cannot shrink its block cache; restart it to lower limits.memory below %dMiB",
 			n.id, lowest>>20)
 	}
@@ -171,7 +182,7 @@ func (n *parts) memoryLimit(l Limits) int64 {
 // coreLimits returns the limits of the engine's cores, including the size of their key cache.
 func (n *parts) coreLimits(l Limits) protocol.Limits {
 	core := l.core()
-	core.CacheBytes = n.caller.Budget.KeyCache.Limit()
-	core.LargeBytes = n.caller.Budget.LargeStates.Limit()
+	core.CacheBytes = n.budget.KeyCache.Limit()
+	core.LargeBytes = n.budget.LargeStates.Limit()
 	return core
 }

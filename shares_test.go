@@ -10,7 +10,6 @@ import (
 
 func TestSharesFitTheMemoryLimit(t *testing.T) {
 	const idleBytes = minMemory / 4
-	defer setBudget(new(budget.Budget), DefaultLimits(), 0) // some accounts belong to the process
 	for memory := int64(minMemory); memory <= 64<<30; memory += memory / 2 {
 		b := new(budget.Budget)
 		sum, percent := setBudget(b, DefaultLimits(), memory), poolPercent
@@ -29,7 +28,7 @@ func TestEachAccountHasAShare(t *testing.T) {
 	b := new(budget.Budget)
 	setBudget(b, DefaultLimits(), 0)
 	for field, account := range reflect.ValueOf(b).Elem().Fields() {
-		if account.Addr().Interface().(*budget.Account).Limit() == new(budget.Account).Limit() {
+		if account.Addr().Interface().(interface{ Limit() int }).Limit() == new(budget.Account).Limit() {
 			t.Errorf("the account %s has no limit", field.Name)
 		}
 	}

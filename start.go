@@ -23,6 +23,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/budget"
 	"chainmail/internal/descriptors"
 	"chainmail/internal/dns"
 	"chainmail/internal/logging"
@@ -68,6 +69,7 @@ type parts struct {
 	reporter  *status.Reporter
 	scanner   *scan.Scanner
 	limits    atomic.Pointer[Limits]
+	budget    budget.Budget
 
 	closed   chan struct{} // closed when close is done
 	closeErr error         // set before closed is closed
@@ -84,7 +86,7 @@ func newParts(id string, cfg Config) *parts {
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.caller = &calls.Caller{Self: id, Closed: n.ctx, Outgoing: cfg.Outgoing, Memory: &watchdog.Saver{Member: id, Logger: n.log}}
 	n.caller.Memory.Source = n.machine.Memory
-	n.changes.Account = &n.caller.Budget.Changes
+	n.changes.Account = &n.budget.Changes
 	n.cfg.Limits = n.adoptLimits(cfg.Limits)
 	return n
 }
@@ -133,7 +135,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	node.handle, node.raft = calls.Via(n.self), n.coord.Handle()
 	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Clock: n.self,
 		Retention: n.cfg.IdempotencyRetention, Incoming: n.cfg.Incoming, Dependencies: n.cfg.Dependencies,
-		Logger: logging.New(n.cfg.Logger)})
+		Outcomes: &n.budget.Outcomes, Logger: logging.New(n.cfg.Logger)})
 	if err := n.openEngine(start); err != nil {
 		return err
 	}
@@ -152,7 +154,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 // run starts the member's background goroutines, which are listed at the type parts.
 func (n *parts) run() {
 	n.self.Start(n.ctx, member.Parts{Coordinator: n.coord, Engine: n.engine, Host: n.host, Caller: n.caller, Reporter: n.reporter,
-		Scanner: n.scanner, Watch: &n.watch, Store: n.store, Changes: &n.changes,
+		Scanner: n.scanner, Watch: &n.watch, Store: n.store, Changes: &n.changes, Budget: &n.budget,
 		Crash:       func() error { return n.close(false) },
 		AllowClient: n.cfg.AllowClient, OnRemoved: n.cfg.OnRemoved})
 	n.wg.Go(func() { n.revoked.Follow(n.ctx, n.transport.DropRevoked) })
@@ -245,7 +247,7 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 	}
 	tc := transport.Config{Listener: l, Dial: n.machine.Network.Dial, TLS: n.tls, Renew: n.cfg.TLS.MaxConnectionAge,
 		Revoked:     n.revoked.Check,
-		ClusterKeys: n.cfg.ClusterKeys, Limits: n.cfg.Limits.transport(), Budget: &n.caller.Budget}
+		ClusterKeys: n.cfg.ClusterKeys, Limits: n.cfg.Limits.transport(), Budget: &n.budget}
 	if may := n.cfg.AllowClient; may != nil {
 		// Clients may then connect without a certificate, so the transport limits a connection until a
 		// request authenticates it. AllowClient returns nil if the client may call nothing.
@@ -313,7 +315,7 @@ func (n *parts) openEngine(start store.Start) (err error) {
 	boot := start.Incarnation + start.Boot
 	ec := engine.Config{
 		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: boot, Start: n.self.StartNumber(),
-			Types: host.CoreTypes(n.host.Types()), Limits: n.coreLimits(n.cfg.Limits), Budget: &n.caller.Budget,
+			Types: host.CoreTypes(n.host.Types()), Limits: n.coreLimits(n.cfg.Limits), Budget: &n.budget,
 			Durable: n.cfg.Store != StoreMemory},
 		Saved: start.Saved, Store: watchedStore{n.store, n}, Runner: n.host, Cluster: n.self, Watch: &n.watch, Logger: n.log,
 		Clock: n.machine.Clock, Workers: n.cfg.Workers, Committed: n.changes.Publish,
@@ -338,7 +340,7 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 	var backend store.Backend = store.NewMemory()
 	switch n.cfg.Store {
 	case StorePebble:
-		cache := &n.caller.Budget.BlockCache
+		cache := &n.budget.BlockCache
 		cache.Charge(cache.Limit() - cache.Used()) // Pebble fills it, and keeps it
 		if pebble.UsesCHeap {
 			n.caller.Memory.Process.Reserve(int64(cache.Limit()))

@@ -21,7 +21,7 @@ func (n *parts) close(orderly bool) error {
 		return n.closeErr
 	}
 	defer close(n.closed)
-	defer n.caller.Memory.Process.Set(0)
+	defer n.limitProcess(0)
 	done := make(chan error, 1)
 	go func() {
 		if orderly && n.self != nil {

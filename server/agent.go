@@ -28,7 +28,9 @@ import (
 	"chainmail"
 	"chainmail/coordinator"
 	"chainmail/internal/api"
+	"chainmail/internal/budget"
 	"chainmail/internal/logging"
+	"chainmail/internal/member"
 	"chainmail/server/internal/config"
 	"chainmail/server/metrics"
 )
@@ -40,6 +42,7 @@ type agent struct {
 	file     *config.File // the configuration with which the agent was started, including its flags
 	log      hclog.InterceptLogger
 	node     *chainmail.Node
+	budget   *budget.Budget // of node
 	api      *api.Server
 	http     *httpServer
 	public   *httpServer // of the application's routes; nil without public_addr
@@ -237,6 +240,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	a.budget = member.Of(a.node).Budget
 	set, err := a.credentials()
 	if err == nil {
 		err = a.setUpApplication(ctx)
@@ -245,7 +249,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		a.node.Close()
 		return err
 	}
-	callers := newConnLimiter(a.log, a.affordableConnections(a.cfg.HTTPConnections))
+	callers := newConnLimiter(a.log, &a.budget.HTTPHeaders, a.affordableConnections(a.cfg.HTTPConnections))
 	l = limitedListener{l, callers}
 	var certificate func() (*tls.Certificate, error)
 	if set != nil {

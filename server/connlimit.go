@@ -49,7 +49,8 @@ const (
 // Among those it takes the oldest of the address that has the most.
 type connLimiter struct {
 	log     hclog.Logger
-	refused atomic.Uint64 // evicted connections, and requests that were not held
+	headers *budget.Account // for unfinished headers
+	refused atomic.Uint64   // evicted connections, and requests that were not held
 
 	mu      sync.Mutex
 	maximum int
@@ -91,11 +92,11 @@ var errHeaderMemory = errors.New("too many connections are sending long headers"
 
 func (c *limitedConn) Read(b []byte) (int, error) {
 	if before := int(c.headerBytes.Load()); before > smallHeaderBytes {
-		if !budget.HTTPHeaders.Reserve(before, 0) {
+		if !c.limiter.headers.Reserve(before, 0) {
 			c.limiter.countRefusal(errHeaderMemory.Error(), c)
 			return 0, errHeaderMemory
 		}
-		defer budget.HTTPHeaders.Release(before)
+		defer c.limiter.headers.Release(before)
 	}
 	n, err := c.Conn.Read(b)
 	c.headerBytes.Add(int64(n) * c.blowUp.Load())
@@ -153,8 +154,8 @@ func (l limitedListener) Accept() (net.Conn, error) {
 	return added, nil
 }
 
-func newConnLimiter(log hclog.Logger, maximum int) *connLimiter {
-	return &connLimiter{log: logging.Sampled(log), maximum: maximum,
+func newConnLimiter(log hclog.Logger, headers *budget.Account, maximum int) *connLimiter {
+	return &connLimiter{log: logging.Sampled(log), headers: headers, maximum: maximum,
 		conns: map[*limitedConn]struct{}{}, from: map[netip.Prefix]*connCounts{}}
 }
 

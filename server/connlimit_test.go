@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"chainmail/internal/budget"
 )
 
 // rawCaller is one connection to an HTTP server.
@@ -249,7 +251,7 @@ func TestOnlyUnfinishedHeadersNeedTheBudget(t *testing.T) {
 		"body":         {false, []http.ConnState{http.StateNew, http.StateActive}, 0},
 	} {
 		near, far := net.Pipe()
-		limiter := newConnLimiter(hclog.NewNullLogger(), 8)
+		limiter := newConnLimiter(hclog.NewNullLogger(), new(budget.Account), 8)
 		limited, _ := limiter.add(near)
 		var conn net.Conn = limited
 		if c.isTLS {

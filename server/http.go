@@ -42,7 +42,8 @@ func (a *agent) newHTTPServer(h http.Handler, callers *connLimiter) *httpServer 
 	return &httpServer{callers: callers, Server: &http.Server{Handler: limitHeaderFields(h),
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: responseTimeout,
 		MaxHeaderBytes: maxHeaderBytes, ConnState: callers.trackState, ConnContext: withConn,
-		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}}
+		BaseContext: func(net.Listener) context.Context { return api.WithBudget(context.Background(), a.budget) },
+		ErrorLog:    a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}}
 }
 
 // A server accepts one connection for each memoryPerConnection bytes of limits.memory. Outside the
@@ -61,7 +62,7 @@ func (a *agent) affordableConnections(wanted int) int {
 			"limit", descriptors.Limit(), "http_connections", share)
 		wanted = share
 	}
-	if memory := cmp.Or(a.node.Admin().Limits().Memory, watchdog.RuntimeLimit()); memory > 0 {
+	if memory := cmp.Or(a.node.Admin().Limits().Memory, watchdog.ProgramLimit()); memory > 0 {
 		return min(wanted, int(memory/memoryPerConnection))
 	}
 	return wanted

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
+
+	"chainmail/internal/budget"
 )
 
 // limitedServer serves h as an agent serves the routes of an application. wrap may replace its listener.
@@ -22,7 +24,8 @@ func limitedServer(t *testing.T, h http.Handler, connections int, wrap func(net.
 		l = wrap(l)
 	}
 	a := &agent{log: hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard})}
-	callers := newConnLimiter(a.log, connections)
+	a.budget = new(budget.Budget)
+	callers := newConnLimiter(a.log, &a.budget.HTTPHeaders, connections)
 	s := a.newHTTPServer(withHold(callers, nil, h), callers)
 	a.serve(s, limitedListener{l, callers})
 	t.Cleanup(func() { s.Close(); a.serving.Wait() })

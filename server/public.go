@@ -34,7 +34,7 @@ func (a *agent) setUpApplication(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("public_addr: %v; choose another address", err) // not %w: startHint names other ports
 	}
-	callers := newConnLimiter(a.log, a.affordableConnections(a.cfg.HTTPConnections))
+	callers := newConnLimiter(a.log, &a.budget.HTTPHeaders, a.affordableConnections(a.cfg.HTTPConnections))
 	measures := member.Of(a.node).Caller.Measures
 	a.public = a.newHTTPServer(withHold(callers, measures, withStreamsUntil(ctx, routes)), callers)
 	a.serve(a.public, limitedListener{l, callers})

@@ -43,10 +43,10 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 	case r.Method != http.MethodPost && !h.types.reads(typ, name): // GET and HEAD need only the right Read
 		return problem("bad-request", "%s of %s changes the key: use POST", name, typ)
 	}
-	metered := &meter{ResponseWriter: w}
+	metered := newMeter(h.long.budget, w)
 	defer metered.reset()
 	sender = meteredSender{sender, metered}
-	return respond(metered, r, func(ctx context.Context) (any, error) {
+	return respond(h.long.budget, metered, r, func(ctx context.Context) (any, error) {
 		if m == nil {
 			// The built-in types kv and counter have their own conversions from and to JSON.
 			return askBuiltin(ctx, sender, r, methods[typ][name])

@@ -18,6 +18,7 @@ import (
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/chainmailtest"
+	"chainmail/internal/budget"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -243,7 +244,7 @@ func TestLostConnectionIsUnknown(t *testing.T) {
 	asked := 0
 	h = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if asked++; asked == 1 {
-			reply(w, nil, 200, Value{Stamp: "s"})
+			_ = reply(new(budget.Budget), w, nil, 200, Value{Stamp: "s"})
 			return
 		}
 		h.Listener.Close()

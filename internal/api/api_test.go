@@ -19,6 +19,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/budget"
 	"chainmail/rpc"
 )
 
@@ -106,7 +107,7 @@ func TestRetries(t *testing.T) {
 				writeProblem(w, problem(x.code, "first"))
 				return
 			}
-			reply(w, nil, 200, Value{Stamp: "s"})
+			_ = reply(new(budget.Budget), w, nil, 200, Value{Stamp: "s"})
 		}))
 		c := NewClient([]string{"127.0.0.1:1", h.URL}, "", nil) // nothing listens at the first endpoint
 		ctx, done := context.WithTimeout(t.Context(), time.Minute)
@@ -137,7 +138,7 @@ func TestDeadEndpointHidesNoAnswer(t *testing.T) {
 		asked := 0
 		h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if asked++; asked > 1 && recovers {
-				reply(w, nil, 200, MakeValue(nil))
+				_ = reply(new(budget.Budget), w, nil, 200, MakeValue(nil))
 				return
 			}
 			writeProblem(w, problem("unavailable", "missing b"))

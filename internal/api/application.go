@@ -8,8 +8,10 @@ import (
 	"strings"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/budget"
+	"chainmail/internal/member"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )
@@ -17,20 +19,40 @@ import (
 // maxApplicationBodyBytes limits the body of a request to an application's own route.
 const maxApplicationBodyBytes = 1 << 20
 
-// ServeJSON serves a request to an application's own JSON route, for httpapi.JSON. It decodes the
-// body, calls f, and replies with the result or the error.
-func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error)) {
+type budgetKey struct{}
+
+// WithBudget returns a base context for the HTTP server of the member that has the budget b.
+func WithBudget(ctx context.Context, b *budget.Budget) context.Context {
+	return context.WithValue(ctx, budgetKey{}, b)
+}
+
+// BudgetOf returns the budget of the member behind h, or nil if h is not a member.
+func BudgetOf(h calls.Holder) *budget.Budget {
+	if self, ok := calls.Of(h).(*member.Self); ok {
+		return self.Budget
+	}
+	return nil
+}
+
+// ServeJSON serves a request to an application's own JSON route, for package httpapi. It decodes
+// the body, calls f, and replies with the result or the error. It takes the memory from b, or else
+// from the member that serves r, or else from budget.Process.
+func ServeJSON[Req, Resp any](
+	b *budget.Budget, w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error),
+) {
+	serving, _ := r.Context().Value(budgetKey{}).(*budget.Budget)
+	b = cmp.Or(b, serving, &budget.Process)
 	if err := new(http.CrossOriginProtection).Check(r); err != nil {
 		WriteError(w, problem("wrong-origin", "%v", err))
 		return
 	}
 	var req Req
-	release, err := meterBody(w, r, &budget.ApplicationRequests, maxApplicationBodyBytes)
+	release, err := meterBody(w, r, &b.ApplicationRequests, maxApplicationBodyBytes)
 	defer release()
 	if err != nil {
 		err = problem("overloaded", "%v", err)
 	} else if err = readBody(r, &req); err == nil {
-		err = respond(w, r, func(ctx context.Context) (Resp, error) { return f(r.WithContext(ctx), req) })
+		err = respond(b, w, r, func(ctx context.Context) (Resp, error) { return f(r.WithContext(ctx), req) })
 	}
 	if err != nil {
 		WriteError(w, err)

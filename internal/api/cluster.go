@@ -365,7 +365,9 @@ func (h *clusterHandlers) limits(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(r, &l); err != nil {
 		return err
 	}
-	return respond(w, r, func(ctx context.Context) (any, error) { return l, h.coord.SetLimits(ctx, l) })
+	return respond(h.long.budget, w, r, func(ctx context.Context) (any, error) {
+		return l, h.coord.SetLimits(ctx, l)
+	})
 }
 
 func (h *clusterHandlers) upgrade(ctx context.Context, _ *http.Request, _ NoBody) (membership.UpgradeStatus, error) {
@@ -424,7 +426,7 @@ func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	w.Header().Set("Location", withMountPrefix(r, GetProgress.At(ch.ID).Path()))
-	return reply(w, r, http.StatusAccepted, ch)
+	return reply(h.long.budget, w, r, http.StatusAccepted, ch)
 }
 
 func (h *clusterHandlers) progress(ctx context.Context, r *http.Request, _ NoBody) (admin.ChangeProgress, error) {

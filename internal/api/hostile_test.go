@@ -321,13 +321,14 @@ func TestListingContinuesAfterBinaryKey(t *testing.T) {
 
 func TestSlowReadersAreBounded(t *testing.T) {
 	const valueBytes, fitting = 100 << 10, 4
-	defer budget.HTTPAnswers.SetLimit(budget.MaxHTTPAnswers)
 	value := fmt.Sprintf(`{"value":"%s"}`, strings.Repeat("x", valueBytes))
 	get := AskActor.At("kv", "k", "get").Path()
 	for _, path := range []string{get, watchKey.At("kv", "k").Path(), watchPrefix.At("kv").Path()} {
+		var answers *budget.Answers
 		withFeatures(t, Options{}, func(t *testing.T, s featureServer) {
 			s.send(probe{pattern: "POST " + AskActor.At("kv", "k", "put").Path(), body: value})
-			budget.HTTPAnswers.SetLimit(fitting * valueBytes * unsentCopies) // after the member has set it
+			answers = &s.long.budget.HTTPAnswers
+			answers.SetLimit(fitting * valueBytes * unsentCopies)
 			web, l := &http.Server{Handler: s}, pipeListener{conns: make(chan net.Conn)}
 			go web.Serve(l)
 			defer web.Close()
@@ -350,8 +351,8 @@ func TestSlowReadersAreBounded(t *testing.T) {
 				t.Errorf("%s: got %d streams after their timeout, want 0", path, s.long.keyWaits.count())
 			}
 		})
-		if budget.HTTPAnswers.Used() != 0 {
-			t.Errorf("%s: got %d bytes after all responses have ended, want 0", path, budget.HTTPAnswers.Used())
+		if answers.Used() != 0 {
+			t.Errorf("%s: got %d bytes after all responses have ended, want 0", path, answers.Used())
 		}
 	}
 }

@@ -72,7 +72,7 @@ func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	if prefix := withMountPrefix(r, ""); prefix != "" {
 		out["servers"] = []object{{"url": prefix}}
 	}
-	return reply(w, r, http.StatusOK, out)
+	return reply(s.long.budget, w, r, http.StatusOK, out)
 }
 
 // addRoutes adds the operations of all routes. It sorts them, because the names of schemas depend on

@@ -17,20 +17,23 @@ import (
 
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/schema"
+	"chainmail/internal/budget"
 )
 
-// reply sends v as a JSON response.
-func reply(w http.ResponseWriter, r *http.Request, status int, v any) error {
+// reply sends v as a JSON response, with memory of b.
+func reply(b *budget.Budget, w http.ResponseWriter, r *http.Request, status int, v any) error {
 	body, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	return sendBody(w, r, status, jsonMedia, append(body, '\n'))
+	return sendBody(b, w, r, status, jsonMedia, append(body, '\n'))
 }
 
 // respond calls f with the request's timeout, and sends its result as the JSON response. If f
 // fails, it sends nothing and returns the error.
-func respond[T any](w http.ResponseWriter, r *http.Request, f func(context.Context) (T, error)) error {
+func respond[T any](
+	b *budget.Budget, w http.ResponseWriter, r *http.Request, f func(context.Context) (T, error),
+) error {
 	ctx, done, err := requestContext(r)
 	if err != nil {
 		return err
@@ -41,9 +44,9 @@ func respond[T any](w http.ResponseWriter, r *http.Request, f func(context.Conte
 		return err
 	}
 	if _, isPending := any(out).(noAnswerYet); isPending {
-		return reply(w, r, http.StatusAccepted, out)
+		return reply(b, w, r, http.StatusAccepted, out)
 	}
-	return reply(w, r, http.StatusOK, out)
+	return reply(b, w, r, http.StatusOK, out)
 }
 
 // readBody parses a JSON body. Unknown fields are an error. So is a missing body, unless v has no

@@ -12,6 +12,7 @@ import (
 
 	"chainmail/coordinator"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/budget"
 )
 
 // route declares an HTTP route. The server, the OpenAPI document and the client all follow from it.
@@ -80,7 +81,12 @@ type NoBody *struct{}
 // handlers are the types whose methods serve routes.
 type handlers interface {
 	*Server | *clusterHandlers | *actorHandlers
+	budget() *budget.Budget
 }
+
+func (s *Server) budget() *budget.Budget          { return s.long.budget }
+func (h *clusterHandlers) budget() *budget.Budget { return h.long.budget }
+func (h *actorHandlers) budget() *budget.Budget   { return h.long.budget }
 
 func handlersOf[H handlers](s *Server) H {
 	if h, ok := any(s.cluster).(H); ok {
@@ -113,7 +119,7 @@ func jsonRoute[In, Out any, H handlers](
 		if err != nil {
 			return err
 		}
-		return reply(w, r, cmp.Or(to.status, http.StatusOK), out)
+		return reply(h.budget(), w, r, cmp.Or(to.status, http.StatusOK), out)
 	}, to)
 }
 

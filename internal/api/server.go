@@ -69,7 +69,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 	auth := &authorizer{node: node, opt: opt, types: types}
 	auth.grants.Store(&opt.Grants)
 	long := &longRequests{node: node, coord: coord, auth: auth, closed: make(chan struct{})}
-	long.budget = &member.Of(node).Caller.Budget
+	long.budget = member.Of(node).Budget
 	s := &Server{
 		node: node, coord: coord, auth: auth, long: long,
 		cluster: &clusterHandlers{node: node, coord: coord, types: types, opt: opt, auth: auth, long: long},

@@ -112,7 +112,7 @@ func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 		p.Hint = "save the snapshot again, with the binary that the members run"
 		return p
 	}
-	return sendBody(w, r, http.StatusOK, binaryMedia, page.Append(nil))
+	return sendBody(h.long.budget, w, r, http.StatusOK, binaryMedia, page.Append(nil))
 }
 
 // CheckRestore returns an error unless a cluster with the cluster version have may store pages of

@@ -63,10 +63,12 @@ func (h *actorHandlers) keyInPath(r *http.Request) (protocol.Key, error) {
 }
 
 func (h *actorHandlers) getState(w http.ResponseWriter, r *http.Request) error {
-	metered := &meter{ResponseWriter: w}
+	metered := newMeter(h.long.budget, w)
 	defer metered.reset()
 	sender := meteredSender{calls.External(h.node), metered}
-	return respond(metered, r, func(ctx context.Context) (State, error) { return h.readState(ctx, sender, r) })
+	return respond(h.long.budget, metered, r, func(ctx context.Context) (State, error) {
+		return h.readState(ctx, sender, r)
+	})
 }
 
 // readState sends the first request of a watch. That is a linearizable read which runs no handler.

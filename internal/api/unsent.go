@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -28,62 +27,68 @@ const (
 	streamIdleTime = stallTimeout / 2
 )
 
-// unsent has the responses of this process that wait for their readers, and hold memory of budget.HTTPAnswers.
-var unsent = unsentResponses{large: map[*meter]bool{}}
-
-type unsentResponses struct {
-	mu    sync.Mutex
-	large map[*meter]bool // those with more than budget.SmallBytes
-}
-
-// set sets the unsent bytes of a response. The caller holds mu.
-func (u *unsentResponses) set(m *meter, bytes int) {
-	if u.large[m] {
-		delete(u.large, m)
-		budget.HTTPAnswers.Release(unsentCopies * m.bytes)
-	}
-	m.bytes = max(bytes, 0)
-	if m.bytes > budget.SmallBytes {
-		u.large[m] = true
-		budget.HTTPAnswers.Charge(unsentCopies * m.bytes)
-	}
-}
-
-// hasSpace reports whether the account has room for more data, and aborts stalled responses to achieve
-// that. The caller holds mu.
-func (u *unsentResponses) hasSpace() bool {
-	account := &budget.HTTPAnswers
-	for m := range u.large {
-		switch quiet := time.Since(m.progressed); {
-		case account.Used() < account.Limit():
-			return true
-		case m.isWriting && quiet >= stallTimeout:
-			// This needs the lock, because a ResponseWriter is invalid once its handler has returned.
-			http.NewResponseController(m.ResponseWriter).SetWriteDeadline(time.Now())
-			u.set(m, 0)
-		case !m.isWriting && quiet >= streamIdleTime:
-			u.set(m, 0)
-		}
-	}
-	return account.Reserve(0, 0)
-}
-
-// meter counts the unsent data of one response. It is guarded by unsent.mu.
+// meter counts the unsent data of one response. The fields after unsent are guarded by unsent.Mu.
 type meter struct {
 	http.ResponseWriter
+	unsent     *budget.Answers
 	bytes      int
 	isWriting  bool
 	progressed time.Time // when it last got data to send, or began a step of a write
 }
 
+func newMeter(b *budget.Budget, w http.ResponseWriter) *meter {
+	return &meter{ResponseWriter: w, unsent: &b.HTTPAnswers}
+}
+
+// set sets the unsent bytes of the response. The caller holds unsent.Mu.
+func (m *meter) set(bytes int) {
+	if m.bytes > budget.SmallBytes {
+		delete(m.unsent.Large, m)
+		m.unsent.Release(unsentCopies * m.bytes)
+	}
+	m.bytes = max(bytes, 0)
+	if m.bytes > budget.SmallBytes {
+		if m.unsent.Large == nil {
+			m.unsent.Large = map[budget.Answer]bool{}
+		}
+		m.unsent.Large[m] = true
+		m.unsent.Charge(unsentCopies * m.bytes)
+	}
+}
+
+// hasSpace reports whether the account has room for more data, and aborts stalled responses to
+// achieve that. The caller holds unsent.Mu.
+func (m *meter) hasSpace() bool {
+	for other := range m.unsent.Large {
+		if m.unsent.Used() < m.unsent.Limit() {
+			return true
+		}
+		other.ReleaseIfStalled()
+	}
+	return m.unsent.Reserve(0, 0)
+}
+
+// ReleaseIfStalled implements budget.Answer.
+func (m *meter) ReleaseIfStalled() {
+	switch quiet := time.Since(m.progressed); {
+	case m.isWriting && quiet >= stallTimeout:
+		// This needs the lock, because a ResponseWriter is invalid once its handler has returned. It
+		// fails only for a writer without deadlines, which nothing can abort.
+		_ = http.NewResponseController(m.ResponseWriter).SetWriteDeadline(time.Now())
+		m.set(0)
+	case !m.isWriting && quiet >= streamIdleTime:
+		m.set(0)
+	}
+}
+
 // add counts more data. It reports false if there is no memory for that.
 func (m *meter) add(bytes int) bool {
-	unsent.mu.Lock()
-	defer unsent.mu.Unlock()
-	if m.bytes+bytes > budget.SmallBytes && !unsent.hasSpace() {
+	m.unsent.Mu.Lock()
+	defer m.unsent.Mu.Unlock()
+	if m.bytes+bytes > budget.SmallBytes && !m.hasSpace() {
 		return false
 	}
-	unsent.set(m, m.bytes+bytes)
+	m.set(m.bytes + bytes)
 	if !m.isWriting {
 		m.progressed = time.Now()
 	}
@@ -92,33 +97,33 @@ func (m *meter) add(bytes int) bool {
 
 // adjust corrects the count, whatever the budget.
 func (m *meter) adjust(bytes int) {
-	unsent.mu.Lock()
-	defer unsent.mu.Unlock()
-	unsent.set(m, m.bytes+bytes)
+	m.unsent.Mu.Lock()
+	defer m.unsent.Mu.Unlock()
+	m.set(m.bytes + bytes)
 }
 
 // reset records that all data has been sent or discarded.
 func (m *meter) reset() {
-	unsent.mu.Lock()
-	defer unsent.mu.Unlock()
-	unsent.set(m, 0)
+	m.unsent.Mu.Lock()
+	defer m.unsent.Mu.Unlock()
+	m.set(0)
 }
 
 // write sends data in steps, with a function that reports whether it has succeeded.
 func (m *meter) write(data []byte, step func([]byte) bool) bool {
 	defer func() {
-		unsent.mu.Lock()
-		defer unsent.mu.Unlock()
+		m.unsent.Mu.Lock()
+		defer m.unsent.Mu.Unlock()
 		m.isWriting = false
 		m.progressed = time.Now()
-		unsent.set(m, m.bytes-len(data))
+		m.set(m.bytes - len(data))
 	}()
 	for part := range slices.Chunk(data, writeStepBytes) {
-		unsent.mu.Lock()
-		unsent.set(m, max(m.bytes, len(data))) // hasSpace may have cleared the count before this write
+		m.unsent.Mu.Lock()
+		m.set(max(m.bytes, len(data))) // hasSpace may have cleared the count before this write
 		m.isWriting = true
 		m.progressed = time.Now()
-		unsent.mu.Unlock()
+		m.unsent.Mu.Unlock()
 		if !step(part) {
 			return false
 		}
@@ -151,10 +156,10 @@ func (s meteredSender) Do(ctx context.Context, c calls.Call) (protocol.Result, e
 }
 
 // sendBody sends a whole response, or returns an error if there is no memory for it.
-func sendBody(w http.ResponseWriter, r *http.Request, status int, media string, body []byte) error {
+func sendBody(b *budget.Budget, w http.ResponseWriter, r *http.Request, status int, media string, body []byte) error {
 	m, isMetered := w.(*meter) // then it has counted the answer before it was encoded
 	if !isMetered {
-		m = &meter{ResponseWriter: w}
+		m = newMeter(b, w)
 		if !m.add(len(body)) {
 			return noMemory(r.Method == http.MethodHead || !modifies(r.Method, r.URL.Path))
 		}
@@ -177,7 +182,7 @@ type stream struct {
 }
 
 func (l *longRequests) newStream(w http.ResponseWriter) *stream {
-	return &stream{meter: meter{ResponseWriter: w}, Sender: calls.Of(l.node), long: l}
+	return &stream{meter: *newMeter(l.budget, w), Sender: calls.Of(l.node), long: l}
 }
 
 // Do makes a read. If there is no memory for its answer, it discards that and reads again later.

@@ -32,30 +32,40 @@ type Budget struct {
 	ClientAnswers  Account // until they are sent
 	HTTPRequests   Account // the bodies of requests to the API
 	HTTPWatchers   Account // the keys that the watchers of prefixes remember
-}
-
-// These accounts belong to the process, because the routes of an application know no member.
-var (
-	// HTTPHeaders counts the long headers that have not arrived completely.
-	HTTPHeaders Account
-	// HTTPAnswers counts the responses that wait for their readers.
-	HTTPAnswers Account
+	HTTPHeaders    Account // long headers that have not arrived completely
+	HTTPAnswers    Answers // responses that wait for their readers
 	// ApplicationRequests counts the bodies of requests to an application's routes. It is apart from
 	// HTTPRequests, which callers without a token must not be able to fill.
 	ApplicationRequests Account
-)
+}
 
-// The limits of the accounts of the process, unless a member lowers them.
+// Answers is an account that knows its large holders, so that a new answer can take the memory of
+// those whose readers have stalled.
+type Answers struct {
+	Account
+	Mu    sync.Mutex
+	Large map[Answer]bool // those that hold memory; guarded by Mu, and nil until there is one
+}
+
+// Answer is a holder of Answers.
+type Answer interface {
+	// ReleaseIfStalled gives the answer's memory back if it makes no progress. The caller holds Mu.
+	ReleaseIfStalled()
+}
+
+// Process is the budget of HTTP routes that belong to no member, such as those of a client. Its
+// limits follow the memory limit of the process, and no member's accounts depend on it.
+var Process Budget
+
+// The limits of two accounts if the memory has none.
 const (
-	MaxHTTPHeaders         = 64 << 20
 	MaxHTTPAnswers         = 192 << 20
 	MaxApplicationRequests = 32 << 20
 )
 
 func init() {
-	HTTPHeaders.SetLimit(MaxHTTPHeaders)
-	HTTPAnswers.SetLimit(MaxHTTPAnswers)
-	ApplicationRequests.SetLimit(MaxApplicationRequests)
+	Process.HTTPAnswers.SetLimit(MaxHTTPAnswers)
+	Process.ApplicationRequests.SetLimit(MaxApplicationRequests)
 }
 
 // Account counts the bytes of one use against a limit. It is safe for concurrent use.

@@ -119,12 +119,12 @@ const tellFraction = 4
 
 // reserveTell reserves memory for a client's one-way message (Tell) of the given size, and returns the
 // function that releases it. It returns nil if the connection is over its limit.
-func (conn *clientConn) reserveTell(size int, caller *calls.Caller) (release func()) {
+func (conn *clientConn) reserveTell(size int, p *Parts) (release func()) {
 	conn.mu.Lock()
 	defer conn.mu.Unlock()
-	l := caller.Limits()
-	size = max(size, l.QueuedBytes/l.Queued)           // so that the limit on bytes also limits their number
-	conn.tells.Account = &caller.Budget.ClientRequests // not known yet when the connection was accepted
+	l := p.Caller.Limits()
+	size = max(size, l.QueuedBytes/l.Queued)      // so that the limit on bytes also limits their number
+	conn.tells.Account = &p.Budget.ClientRequests // not known yet when the connection was accepted
 	if held := conn.tells.Held(); held > 0 && held+size > l.QueuedBytes/tellFraction || !conn.tells.Reserve(size) {
 		return nil
 	}
@@ -240,7 +240,7 @@ func (c *clients) start(call *calls.Call, left time.Duration, answer func(protoc
 
 // tell queues a client's one-way message. The result says whether it was accepted.
 func (c *clients) tell(conn *clientConn, call *calls.Call, left time.Duration) protocol.Result {
-	release := conn.reserveTell(len(call.Body)+len(call.Metadata), c.Caller)
+	release := conn.reserveTell(len(call.Body)+len(call.Metadata), &c.Parts)
 	if release == nil {
 		return protocol.Result{Code: protocol.CodeOverloaded, Text: "too many messages of this client have not run yet at member " + c.ID}
 	}

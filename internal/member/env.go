@@ -17,6 +17,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/budget"
 	"chainmail/internal/peer"
 	"chainmail/internal/pki"
 	"chainmail/internal/scan"
@@ -46,6 +47,7 @@ func (c *Config) StartNumber() uint64 { return c.Starts[len(c.Starts)-1] }
 
 // Parts holds the components that the rest of the node provides to this package.
 type Parts struct {
+	Budget      *budget.Budget
 	Changes     *changes.Hub
 	Coordinator *coordinator.Coordinator
 	Engine      *engine.Engine

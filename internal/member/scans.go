@@ -96,7 +96,7 @@ func (e *env) answerScan(ctx context.Context, q *protocol.Request) ([]byte, erro
 	} else if list, ok := calls.ParseListQuery(q); ok {
 		if q.IsExternal {
 			var release func()
-			ctx, release = scan.WithPermit(ctx, &e.Caller.Budget.Listings)
+			ctx, release = scan.WithPermit(ctx, &e.Budget.Listings)
 			defer release()
 		}
 		page, err := e.Scanner.Scan(ctx, list)

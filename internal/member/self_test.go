@@ -24,6 +24,7 @@ import (
 	"chainmail/engine/store"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/budget"
 	"chainmail/internal/status"
 	"chainmail/internal/watchdog"
 	"chainmail/ring"
@@ -70,7 +71,7 @@ func startWith(t *testing.T, id string, rings RingDigester) *Self {
 	log := s.Logger
 	var err error
 	ctx, stop := context.WithCancel(context.Background())
-	p := Parts{Watch: new(watchdog.Watch), Caller: &calls.Caller{Self: id, Closed: ctx}}
+	p := Parts{Budget: new(budget.Budget), Watch: new(watchdog.Watch), Caller: &calls.Caller{Self: id, Closed: ctx}}
 	p.Coordinator, err = coordinator.Open(coordinator.Config{Self: membership.Member{ID: id, Address: s.Address, Weight: 1},
 		Streams: s.Transport.RaftLayer(), Requests: Requests{s.Transport}, Node: s, Peers: s, DownAfter: s.DownAfter,
 		Raft: coordinator.Raft{Heartbeat: 300 * time.Millisecond}, Types: host.Describe(nil), Logger: log})

@@ -7,6 +7,7 @@ import (
 	"os"
 	"runtime/debug"
 	"runtime/metrics"
+	"slices"
 	"sync"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
@@ -41,18 +42,29 @@ func CgroupLimit() int64 {
 // ProcessLimit limits the resident anonymous memory of the process. It lowers the soft limit of the
 // Go runtime by what the process holds outside of that, such as Pebble's block cache with cgo. The
 // zero value changes nothing. It is safe for concurrent use.
+//
+// The members of a process share one heap, so the largest of their limits applies. Under a smaller
+// one, a member would refuse calls before it has filled its caches.
 type ProcessLimit struct {
-	mu       sync.Mutex
+	// Guarded by control.
 	bytes    int64
 	reserved int64
 }
 
-// control records whether ProcessLimits control the runtime's limit. A process may have several
-// members, which should then have the same limit.
+// control has the ProcessLimits that control the runtime's limit.
 var control struct {
 	sync.Mutex
-	limits   int
-	previous int64 // the result of RuntimeLimit before the first of them
+	limits   []*ProcessLimit // those whose bytes are not 0
+	previous int64           // the result of RuntimeLimit before the first of them
+}
+
+// combineLimits returns the largest limit, and the sum of the reserves. The caller holds control.
+func combineLimits() (bytes, reserved int64) {
+	for _, l := range control.limits {
+		bytes = max(bytes, l.bytes)
+		reserved += l.reserved
+	}
+	return bytes, reserved
 }
 
 // ProgramLimit returns the soft limit that GOMEMLIMIT or the program has given the Go runtime, in
@@ -60,51 +72,49 @@ var control struct {
 func ProgramLimit() int64 {
 	control.Lock()
 	defer control.Unlock()
-	if control.limits > 0 {
+	if len(control.limits) > 0 {
 		return control.previous
 	}
 	return RuntimeLimit()
 }
 
-// Set sets the limit in bytes. 0 gives the runtime its previous limit back.
-func (l *ProcessLimit) Set(bytes int64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// Set sets the limit in bytes, or removes it for 0. Without any, the runtime gets its previous
+// limit back. Set returns the limit that the process has now, or 0 if it has none.
+func (l *ProcessLimit) Set(bytes int64) int64 {
 	control.Lock()
 	defer control.Unlock()
-	if control.limits == 0 {
+	if len(control.limits) == 0 {
 		control.previous = RuntimeLimit()
 	}
-	if l.bytes != 0 {
-		control.limits--
-	}
-	if bytes != 0 {
-		control.limits++
-		debug.SetMemoryLimit(bytes)
-	} else if control.limits == 0 {
-		debug.SetMemoryLimit(cmp.Or(control.previous, math.MaxInt64))
-	}
 	l.bytes = bytes
+	control.limits = slices.DeleteFunc(control.limits, func(other *ProcessLimit) bool { return other == l })
+	if bytes != 0 {
+		control.limits = append(control.limits, l)
+	}
+	largest, _ := combineLimits()
+	debug.SetMemoryLimit(cmp.Or(largest, control.previous, math.MaxInt64))
+	return cmp.Or(largest, control.previous)
 }
 
 // Reserve declares bytes that the process will hold outside the runtime. On Linux, the measured
 // amount is used if it is larger.
 func (l *ProcessLimit) Reserve(bytes int64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	control.Lock()
+	defer control.Unlock()
 	l.reserved = bytes
 }
 
 // enforce updates the runtime's limit, and returns the bytes that it has subtracted.
 func (l *ProcessLimit) enforce() (outside uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	control.Lock()
+	defer control.Unlock()
 	if l.bytes == 0 {
 		return 0
 	}
-	left := max(l.bytes-max(l.reserved, bytesOutsideRuntime()), l.bytes/minRuntimeDivisor)
+	bytes, reserved := combineLimits()
+	left := max(bytes-max(reserved, bytesOutsideRuntime()), bytes/minRuntimeDivisor)
 	debug.SetMemoryLimit(left)
-	return uint64(l.bytes - left)
+	return uint64(bytes - left)
 }
 
 // bytesOutsideRuntime returns the resident anonymous memory that the Go runtime does not account

@@ -24,7 +24,7 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 	if method.IsPrivate {
 		panic("httpapi: method " + m.Name() + " is private; authorize the request and call it in httpapi.JSON")
 	}
-	return JSON(func(r *http.Request, message schema.Unchecked) (json.RawMessage, error) {
+	call := func(r *http.Request, message schema.Unchecked) (json.RawMessage, error) {
 		idempotencyKey, err := api.IdempotencyKey(r)
 		if err != nil {
 			return nil, err
@@ -32,18 +32,20 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 		c := method.Call(r.PathValue("key"), message.RawMessage)
 		c.IdempotencyKey = idempotencyKey
 		return method.AskJSON(r.Context(), calls.External(a), c)
-	})
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(api.BudgetOf(a), w, r, call) })
 }
 
 // JSON returns a handler that decodes the request's body, calls f, and answers with its result as
 // JSON, or with Error. An empty body is refused unless Req has no fields, like actor.None, and null
 // is refused unless a Req can be nil. Unknown fields and bodies above 1 MiB are
 // refused, and so are a browser's writes from other origins (see http.CrossOriginProtection).
-// All handlers in a process together hold at most 32 MiB of bodies above 16 KiB, and less under a small
-// Limits.Memory. Further such requests fail as overloaded, so give your server a ReadTimeout.
+// The handlers of a member together hold at most 32 MiB of bodies above 16 KiB, and less under a
+// small Limits.Memory. So do the handlers in a process that know no member. Further such requests
+// fail as overloaded, so give your server a ReadTimeout.
 // The request's context ends after the duration in ?timeout=, by default 5 s.
 func JSON[Req, Resp any](f func(*http.Request, Req) (Resp, error)) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(w, r, f) })
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(nil, w, r, f) })
 }
 
 // Error answers with err as the API does: with a problem details object (RFC 9457), whose status

@@ -12,6 +12,10 @@ import (
 	"sync"
 	"testing"
 
+	"chainmail/actor"
+	"chainmail/chainmailtest"
+	"chainmail/internal/api"
+	"chainmail/internal/budget"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/server/httpapi"
@@ -126,4 +130,29 @@ func testBodiesTogether(t *testing.T, announced int64) {
 	if got := send(strings.NewReader(spaces + `""`)); got != http.StatusOK {
 		t.Errorf("after these requests: got the status %d, want 200", got)
 	}
+}
+
+func TestFullMemberLeavesOtherRoutesTheirMemory(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 2, Replicas: 1, Types: []actor.Registered{guestType}})
+		full := api.BudgetOf(c.Node(0))
+		full.ApplicationRequests.Charge(full.ApplicationRequests.Limit())
+		anyMember := httpapi.JSON(func(*http.Request, actor.None) (int, error) { return 0, nil })
+		mux := http.NewServeMux()
+		mux.Handle("/full/{key}", httpapi.Method(c.Node(0), come))
+		mux.Handle("/other/{key}", httpapi.Method(c.Node(1), come))
+		mux.Handle("/process/{key}", anyMember)
+		mux.HandleFunc("/agent/{key}", func(w http.ResponseWriter, r *http.Request) {
+			anyMember.ServeHTTP(w, r.WithContext(api.WithBudget(r.Context(), full)))
+		})
+		body := "{}" + strings.Repeat(" ", budget.SmallBytes)
+		for path, want := range map[string]int{
+			"/full/eve": http.StatusTooManyRequests, "/agent/eve": http.StatusTooManyRequests,
+			"/other/eve": http.StatusOK, "/process/eve": http.StatusOK,
+		} {
+			if w, text := send(t, mux, "POST", path, "", body); w.Code != want {
+				t.Errorf("%s: got %d %s, want %d", path, w.Code, text, want)
+			}
+		}
+	})
 }

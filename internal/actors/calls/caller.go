@@ -13,7 +13,6 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/dedup"
-	"chainmail/internal/budget"
 	"chainmail/internal/syncx"
 	"chainmail/internal/watchdog"
 	"chainmail/rpc"
@@ -41,7 +40,6 @@ type Caller struct {
 	Outgoing   []rpc.Interceptor
 	Measures   *Measures       // nil: nothing is measured
 	Memory     *watchdog.Saver // nil: no call is refused for lack of memory
-	Budget     budget.Budget   // of the member
 
 	closing atomic.Bool
 	limits  atomic.Pointer[protocol.Limits] // nil: only the hard limits

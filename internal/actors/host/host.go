@@ -21,6 +21,7 @@ import (
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/messages"
+	"chainmail/internal/budget"
 	"chainmail/rpc"
 )
 
@@ -73,7 +74,8 @@ type Config struct {
 	Retention    time.Duration // of the outcomes of calls with a caller's idempotency key
 	Incoming     []rpc.Interceptor
 	Dependencies []any
-	Logger       hclog.Logger // nil: nothing is logged
+	Logger       hclog.Logger    // nil: nothing is logged
+	Outcomes     *budget.Account // for outcomes that were read from their records; nil: no limit
 }
 
 // Clock is the engine's clock.
@@ -107,6 +109,7 @@ var builtin = kinds.Builtin()
 
 // New returns a Host that runs the actors of the types in cfg.
 func New(cfg Config) *Host {
+	cfg.Outcomes = cmp.Or(cfg.Outcomes, new(budget.Account))
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
 		feeds: map[string][]*Feed{}, recordWrites: semaphore.NewWeighted(maxRecordWrites)}
 	h.stats.Events = map[Event]*atomic.Uint64{}

@@ -242,7 +242,7 @@ func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string) *foun
 
 // readRecord reads a record. The caller must close the memory of the result.
 func (h *Host) readRecord(ctx context.Context, record protocol.Key) *foundOutcome {
-	found := &foundOutcome{memory: budget.Holder{Account: &h.cfg.Caller.Budget.Outcomes}}
+	found := &foundOutcome{memory: budget.Holder{Account: h.cfg.Outcomes}}
 	switch r, err := h.ask(ctx, record, protocol.ReadOutcomeMethod, nil); {
 	case err != nil:
 		found.err = err

@@ -32,9 +32,9 @@ var hang = actor.Handle(slow, "hang", func(ctx context.Context, _ *struct{}, _ [
 var ballast [][]byte
 
 func setup(ctx context.Context, n *chainmail.Node, _ *http.ServeMux) error {
-	b := &member.Of(n).Caller.Budget
+	b := member.Of(n).Budget
 	for _, a := range []*budget.Account{&b.Replication, &b.Transfers, &b.Parked, &b.ColdWrites, &b.Outcomes, &b.Changes,
-		&budget.ApplicationRequests} {
+		&b.ApplicationRequests} {
 		ballast = append(ballast, bytes.Repeat([]byte{1}, a.Share())) // zeros would not be resident
 	}
 	begin := make(chan os.Signal, 1)
