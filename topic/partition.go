@@ -356,7 +356,12 @@ func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte,
 }
 
 func readSegment(s *state, q readRequest) (c chunk, _ error) {
-	actor.CBOR.Unmarshal(s.Batches, &c.Batches) // a segment that does not exist has none
+	if len(s.Batches) > 0 { // a segment that does not exist has none
+		if err := actor.CBOR.Unmarshal(s.Batches, &c.Batches); err != nil {
+			// This must not look like a deleted segment, which readers may skip.
+			return chunk{}, fmt.Errorf("decode the segment with offset %d: %w", q.Offset, err)
+		}
+	}
 	if n := len(c.Batches); n == 0 || q.Offset < c.Batches[0].Offset || q.Offset >= c.Batches[n-1].end() {
 		return chunk{}, protocol.Errorf(protocol.AppCompacted, "the segment with offset %d was deleted or lost; the next one begins at %d",
 			q.Offset, q.End)

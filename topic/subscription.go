@@ -85,6 +85,9 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 	if m := turn.Received(); m == nil || m.Origin.Type != t.Name() {
 		return nil, protocol.Errorf(protocol.AppInvalid, "only topic %s calls this method; publish an event to it", t.Name())
 	}
+	if !in.Whole() {
+		return nil, protocol.Errorf(protocol.AppInvalid, "the notification of topic %s cannot be decoded", t.Name())
+	}
 	batches, err := t.d.fetch(partition, readRequest{Offset: next}, func(c calls.Call) ([]byte, error) {
 		// The internal method bypasses the interceptors, which could refuse this read.
 		c.Method, c.Shown = ownReadMethod, c.Method
@@ -322,7 +325,14 @@ func (p *partition) onHandled(s subscription, answer []byte) {
 	m := p.turn.Received()
 	if m.CauseCode == 0 {
 		in := binenc.NewReader(answer)
-		s = subscription{Subscriber: s.Subscriber, Offset: min(in.Number(), p.Head.Next), Count: s.Count, SuspectsEnd: s.SuspectsEnd}
+		next := in.Number()
+		if !in.Whole() {
+			// Any guess would repeat or skip events. s keeps its token, so only Seek goes on.
+			s.Error = "the subscriber's answer cannot be decoded; to go on, subscribe at an offset"
+			p.Subscribers.Set(s.name(), s)
+			return
+		}
+		s = subscription{Subscriber: s.Subscriber, Offset: min(next, p.Head.Next), Count: s.Count, SuspectsEnd: s.SuspectsEnd}
 		// Deliveries stay at one event until they have passed those that may have killed a process.
 		if s.Offset >= s.SuspectsEnd {
 			s.Count = min(2*s.Count, maxDeliveryEvents)
@@ -330,7 +340,7 @@ func (p *partition) onHandled(s subscription, answer []byte) {
 		p.notify(s)
 		return
 	}
-	hasCrashed := m.CauseCode == protocol.AppPanic && strings.HasSuffix(m.Cause, messages.Crashed)
+	hasCrashed := m.HasCrashed()
 	if hasCrashed {
 		s.SuspectsEnd = min(s.Offset+s.Count, p.Head.Next)
 	}

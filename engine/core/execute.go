@@ -155,7 +155,7 @@ func (o *owner) execute(a *activation, h *queuedMessage) {
 		Activation: a.id, Seq: a.execSeq, First: !a.loaded, IsReadOnly: a.isReadOnly(), Request: *h.Request,
 		State: a.pages, Stamp: a.stamp, Next: a.next(),
 		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
-		Version: o.cluster.placement.Version, Delivery: &o.cluster.placement.Delivery,
+		Version: o.cluster.placement.Version, Delivery: &o.cluster.placement.Delivery, Cluster: o.cluster.placement.Cluster,
 		Size: a.size, MaxStateBytes: o.env.cfg.Limits.State, MaxNameBytes: o.env.cfg.Limits.Name,
 		Refusal: h.refusal, FullReplica: o.cluster.neededFullReplica(a.slot, o.env.cfg.Self),
 	}

@@ -66,6 +66,7 @@ type Execute struct {
 	Deadline Time
 	Version  uint64    // of the placement
 	Delivery *Delivery // of the placement
+	Cluster  int       // the cluster version; the runner stores and sends nothing newer, see package upgrade
 	// First reports that the runner must load State. This is the first Execute of the activation,
 	// or its first with an epoch, or the changes of the last one were refused.
 	First bool

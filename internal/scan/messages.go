@@ -89,15 +89,13 @@ func (r *Scanner) appendMessages(
 	out []admin.Message, from admin.Address, pages map[string][]byte, want messages.Status,
 ) []admin.Message {
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
-		m, status := messages.Parse(name, pages[name])
-		if reminder, ok := messages.ReminderIn(protocol.Key{Type: from.Type, Name: from.Key}, name, pages[name]); ok {
-			m = reminder
-			status = messages.Delayed
-		}
+		m, status, err := messages.ParseListed(protocol.Key{Type: from.Type, Name: from.Key}, name, pages[name])
 		x := admin.Message{ID: m.ID, From: from, To: admin.Address{Type: m.To.Type, Key: m.To.Name}, Method: m.Method,
 			Bytes: len(m.Body), Since: m.At.Time().UTC(), Why: m.Error}
 		switch n := len(out) - 1; {
 		case status != want:
+		case err != nil:
+			out = append(out, admin.Message{ID: name, From: from, Bytes: len(pages[name]), Why: err.Error()})
 		case status == messages.Dead:
 			x.Body = r.Host.ShowMessage(&m)
 			// This program may lack the receiver's type or method, and then cannot decode the body. The
@@ -131,6 +129,9 @@ func explainQueues(ctx context.Context, r *Scanner, heads []admin.Message) {
 	defer done()
 	isPaused := r.Log.Placement().Delivery.Paused
 	explain := func(ctx context.Context, m admin.Message) (string, error) {
+		if m.Why != "" { // it cannot be decoded, so its receiver is not known
+			return m.Why, nil
+		}
 		if isPaused {
 			return "delivery is paused", nil
 		}

@@ -451,7 +451,11 @@ func (s *snapshotRead) listPreImages(ctx context.Context) (keys []snapshot.Key, 
 			k := messages.OriginalKey(x.Key)
 			// Keys of all types save pre-images, whichever types the query names.
 			if slices.Contains(s.attempt.types, k.Type) {
-				keys = append(keys, snapshot.Key{Type: k.Type, Key: k.Name, Pages: messages.PagesIn(x.Pages)})
+				pages, err := messages.PagesIn(x.Pages)
+				if err != nil {
+					return nil, fmt.Errorf("read %s: %w", k, err)
+				}
+				keys = append(keys, snapshot.Key{Type: k.Type, Key: k.Name, Pages: pages})
 			}
 			size += len(x.Key) + itemSize(&x)
 			if size >= calls.MaxPageBytes {

@@ -182,7 +182,10 @@ func (s *Sim) saveKeys(running membership.RunningSnapshot, saved []map[string][]
 		read(k, func(pages map[string][]byte) {
 			read(messages.PreImageKey(running.Version, k), func(preImage map[string][]byte) {
 				if len(preImage) > 0 {
-					pages = messages.PagesIn(preImage)
+					var err error
+					if pages, err = messages.PagesIn(preImage); err != nil {
+						s.fail("%s: %v", k, err)
+					}
 				}
 				s.saveKeys(running, append(saved, pages))
 			})
@@ -198,7 +201,9 @@ func checkLedgers(keys []map[string][]byte) error {
 			sender, receiver := ledgerIn(pages[statePage]), ledgerIn(keys[to][statePage])
 			done, waiting, unacked := receiver.Taken[from], 0, 0
 			for name, data := range pages {
-				switch m, status := messages.Parse(name, data); {
+				switch m, status, err := messages.Parse(name, data); {
+				case err != nil:
+					return err
 				case m.To != msgKey(to):
 				case status == messages.Dead:
 					done++
@@ -221,7 +226,7 @@ func checkLedgers(keys []map[string][]byte) error {
 
 func hasCursor(pages map[string][]byte) bool {
 	for name, data := range pages {
-		if _, status := messages.Parse(name, data); status == "" && strings.HasPrefix(name, protocol.PendingPrefix) {
+		if _, status, _ := messages.Parse(name, data); status == "" && strings.HasPrefix(name, protocol.PendingPrefix) {
 			return true
 		}
 	}

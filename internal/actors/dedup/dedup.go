@@ -41,7 +41,7 @@ type Table struct {
 	pages      []requestPage // the pages of these requests, the oldest first
 	bytes      int           // size of these pages
 	dropped    protocol.Time // no evicted request ran later than this
-	unparsable []string      // names of pages that this version cannot parse; evict deletes them
+	unparsable []string      // names of the pages of a table that cannot be parsed; evict deletes them
 	newest     []record      // cached records of the newest page; empty: not cached
 }
 
@@ -129,15 +129,24 @@ func Load(e *protocol.Execute, answers int) *Table {
 				w.noteAck(&rs[i])
 			}
 		} else {
-			// The next write to the table deletes such a page, which would otherwise stay for ever.
 			w.unparsable = append(w.unparsable, name)
-			// The failed parse may have overwritten the cached records.
-			w.newest = w.newest[:0]
 		}
+	}
+	if len(w.unparsable) > 0 {
+		w.evictAll(newest)
 	}
 	// The key's clock continues from its newest request, whichever member has run that.
 	w.offset = newest - e.Since
 	return w
+}
+
+// evictAll gives up a table with a page that cannot be parsed. Any request until now may have been
+// in that page, so its retry must be Unknown, not New. The next write replaces all pages.
+func (w *Table) evictAll(now protocol.Time) {
+	for _, p := range w.pages {
+		w.unparsable = append(w.unparsable, p.name)
+	}
+	*w = Table{answers: w.answers, unparsable: w.unparsable, dropped: now}
 }
 
 // tables is a pool of unused Tables.
@@ -331,6 +340,9 @@ func (w *Table) Note(e *protocol.Execute, x *protocol.Executed) {
 // acknowledged requests, and the epoch of the last record in that data.
 func (w *Table) nextPage(state protocol.Pages) (p *requestPage, data, epoch []byte) {
 	next := uint64(0)
+	if len(w.unparsable) > 0 {
+		next = 1 // tells Load that earlier requests were evicted
+	}
 	if n := len(w.pages); n > 0 {
 		p = &w.pages[n-1]
 		data = dataOf(state, p.name)

@@ -392,7 +392,22 @@ func TestUnparsablePageIsDeleted(t *testing.T) {
 	const name = requestPrefix + "damaged"
 	k.state[name] = protocol.Page{Name: name}
 	k.ask("one", 0)
-	if _, ok := k.state[protocol.FirstRequestPage]; !ok || len(k.state) != 1 {
-		t.Errorf("got the pages %v, want only the first one", k.state)
+	if _, ok := k.state[pageName(1)]; !ok || len(k.state) != 1 {
+		t.Errorf("got the pages %v, want only a new one", k.state)
 	}
+}
+
+func TestRetryIsUnknownIfAPageCannotBeParsed(t *testing.T) {
+	k := newKeeper(t, 4)
+	k.is("at first", "paid", 0, New)
+	page := k.state[protocol.FirstRequestPage]
+	page.Data = page.Data[:len(page.Data)-1]
+	k.state[protocol.FirstRequestPage] = page
+	k.wait(time.Second)
+	k.move(0)
+	k.is("with the damaged page", "paid", time.Second, Unknown)
+	k.is("with the damaged page", "next", 0, New)
+	k.move(0)
+	k.is("after the page was replaced", "paid", time.Second, Unknown)
+	k.is("after the page was replaced", "next", time.Millisecond, Ran)
 }

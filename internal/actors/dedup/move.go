@@ -68,17 +68,17 @@ func AppendMoving(dst []byte, all ...Moving) []byte {
 	return dst
 }
 
-// ParseMoving decodes the result of AppendMoving. The outcomes share the memory of b. It returns nil if b
-// is malformed.
-func ParseMoving(b []byte) (all []Moving) {
+// ParseMoving decodes the result of AppendMoving. The outcomes share the memory of b.
+func ParseMoving(b []byte) (all []Moving, _ error) {
 	r := binenc.NewReader(b)
 	for r.More() {
 		all = append(all, Moving{Page: r.Text(), Outcome: r.Bytes(), Left: time.Duration(r.Number()), Version: r.Number()})
 	}
 	if r.Bad() {
-		return nil
+		return nil, protocol.Errorf(protocol.AppBadBody,
+			"the outcomes to move cannot be decoded; do all members run the same version?")
 	}
-	return all
+	return all, nil
 }
 
 // MoveOutcomes removes from an actor the outcomes that their records have saved. Its answer is the next

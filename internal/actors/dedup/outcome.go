@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -74,7 +75,13 @@ func NewOutcome(e *protocol.Execute, x *protocol.Executed, now due.Wall, retenti
 }
 
 // ExpiresAt returns the end of the retention period. It is 0 if o is empty.
-func (o Outcome) ExpiresAt() due.Wall { return due.WallIn(o[min(8, len(o)):]) }
+func (o Outcome) ExpiresAt() due.Wall {
+	if len(o) > 0 && len(o) < lifetimeBytes {
+		// If it counted as expired, a repeat would run again. Repeat reports the error.
+		return math.MaxInt64
+	}
+	return due.WallIn(o[min(8, len(o)):])
+}
 
 // Repeat returns the answer to e, a call with the same idempotency key: the first result, or
 // protocol.AppKeyReused if e asks for something else. The answer has the first call's stamp.

@@ -81,14 +81,14 @@ func TestMoveRemovesOnlySavedOutcomes(t *testing.T) {
 	e := withOutcomes(outcomes)
 	var saved []Moving
 	var last due.Wall
-	for _, m := range ParseMoving(MoveOutcomes(e, nil, 1).Body) {
+	for _, m := range movingIn(MoveOutcomes(e, nil, 1).Body) {
 		saved = append(saved, m.Saved(7))
 	}
 	saved[0].Outcome = firstOutcome[:lifetimeBytes] // an earlier outcome of the same idempotency key
 	for _, m := range saved[1:] {
 		last = max(last, m.Outcome.ExpiresAt())
 	}
-	x := MoveOutcomes(e, ParseMoving(AppendMoving(nil, saved...)), 1)
+	x := MoveOutcomes(e, movingIn(AppendMoving(nil, saved...)), 1)
 	removed, marker := x.Changes[:len(x.Changes)-1], x.Changes[len(x.Changes)-1]
 	if len(removed) != maxMovedOutcomes-1 || removed[0].Name != saved[1].Page {
 		t.Errorf("got %d removals, want %d", len(removed), maxMovedOutcomes-1)
@@ -97,7 +97,7 @@ func TestMoveRemovesOnlySavedOutcomes(t *testing.T) {
 	if !MayHaveRecords(after, last-1) || MayHaveRecords(after, last) {
 		t.Errorf("got records until %d, want %d", Outcome(marker.Data).ExpiresAt(), last)
 	}
-	for _, m := range ParseMoving(x.Body) {
+	for _, m := range movingIn(x.Body) {
 		if slices.ContainsFunc(removed, func(ch protocol.Change) bool { return ch.Name == m.Page }) {
 			t.Errorf("%s is removed, and is in the next batch", m.Page)
 		}
@@ -126,11 +126,37 @@ func FuzzOutcome(f *testing.F) {
 		e := &protocol.Execute{State: protocol.NewPages([]protocol.Page{{Name: OutcomePage(""), Data: data}})}
 		e.Size.Outcomes = MaxOutcomeBytes
 		ExpireOutcomes(e.State, 1)
-		for _, m := range ParseMoving(MoveOutcomes(e, ParseMoving(data), 1).Body) {
+		for _, m := range movingIn(MoveOutcomes(e, movingIn(data), 1).Body) {
 			if !bytes.Equal(m.Outcome, data) {
 				t.Errorf("got %x in a batch, want %x", m.Outcome, data)
 			}
 			MoveOutcomes(e, []Moving{m.Saved(1)}, 1)
 		}
 	})
+}
+
+// movingIn returns the outcomes that b encodes, or none if it is malformed.
+func movingIn(b []byte) []Moving {
+	all, _ := ParseMoving(b)
+	return all
+}
+
+func TestTruncatedMoveIsAnError(t *testing.T) {
+	whole := AppendMoving(nil, Moving{Page: "page", Outcome: Outcome("outcome"), Left: 1, Version: 2})
+	for n := 1; n < len(whole); n++ {
+		if all, err := ParseMoving(whole[:n]); err == nil {
+			t.Errorf("%d bytes: got %v, want an error", n, all)
+		}
+	}
+}
+
+func TestTruncatedOutcomeKeepsItsCallFromRunning(t *testing.T) {
+	const now = 1000
+	e := &protocol.Execute{Request: protocol.Request{Method: "pay", IdempotencyKey: "first"}}
+	whole := NewOutcome(e, &protocol.Executed{Body: []byte("paid")}, now, DefaultRetention)
+	for n := 1; n < len(whole); n++ {
+		if o := whole[:n]; o.ExpiresAt() <= now || o.Repeat(e).AppCode != protocol.AppUnknown {
+			t.Errorf("%d bytes: got expiry %d and code %d, want an unknown outcome", n, o.ExpiresAt(), o.Repeat(e).AppCode)
+		}
+	}
 }

@@ -61,7 +61,14 @@ func (h *Host) runBeforeExpiry(e *protocol.Execute, a actor) *protocol.Executed 
 }
 
 func (h *Host) env(a messages.Actor) messages.Env {
-	return messages.Env{Now: h.Now(), Process: h.process.Load(), Actor: a, Stats: &h.stats.Stats}
+	return messages.Env{Now: h.Now(), Process: h.process.Load(), Actor: a, Stats: &h.stats.Stats, Log: h}
+}
+
+// Undecodable implements messages.Log.
+func (h *Host) Undecodable(key protocol.Key) {
+	if h.mayLog(key.Type + " undecodable") {
+		h.log.Error("stored message or reminder cannot be decoded; see: cluster messages list", "key", key.Hashed())
+	}
 }
 
 // finishWrite adds to a handler's write the bookkeeping that is committed with it, such as the key's

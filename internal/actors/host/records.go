@@ -39,7 +39,11 @@ func (h *Host) runRecord(e *protocol.Execute) *protocol.Executed {
 	case protocol.ReadOutcomeMethod:
 		x.Body = dedup.ReadRecord(e.State)
 	case protocol.WriteOutcomeMethod:
-		for _, m := range dedup.ParseMoving(e.Body) {
+		moving, err := dedup.ParseMoving(e.Body)
+		if err != nil { // after a success, the actor would remove the outcome
+			return failed(e, err)
+		}
+		for _, m := range moving {
 			if !messages.MayStep(e, m.Version) || !h.hasPreImages(h.activation(e), e) {
 				return waitsForSnapshot(e)
 			}
@@ -51,8 +55,12 @@ func (h *Host) runRecord(e *protocol.Execute) *protocol.Executed {
 
 // runMoveOutcomes runs protocol.MoveOutcomesMethod.
 func (h *Host) runMoveOutcomes(e *protocol.Execute) *protocol.Executed {
+	saved, err := dedup.ParseMoving(e.Body)
+	if err != nil {
+		return failed(e, err)
+	}
 	// An outcome that cannot be removed at this version stays, and is saved again later.
-	saved := slices.DeleteFunc(dedup.ParseMoving(e.Body), func(m dedup.Moving) bool { return !messages.MayStep(e, m.Version) })
+	saved = slices.DeleteFunc(saved, func(m dedup.Moving) bool { return !messages.MayStep(e, m.Version) })
 	if len(saved) > 0 && !h.hasPreImages(h.activation(e), e) {
 		return waitsForSnapshot(e)
 	}
@@ -113,18 +121,22 @@ type writtenRecord struct {
 // can keep the rest.
 func (m *move) step() (isDone bool) {
 	r, err := m.h.ask(m.h.ctx, m.actor, protocol.MoveOutcomesMethod, dedup.AppendMoving(nil, m.saved...))
+	var batch []dedup.Moving
+	if err == nil {
+		batch, err = dedup.ParseMoving(r.Body)
+	}
 	if err != nil {
 		// m.saved stays, so the next step asks for its removal again.
 		syncx.Sleep(m.h.ctx, batchWait)
 		return false
 	}
-	if len(r.Body) == 0 {
+	if len(batch) == 0 {
 		return true
 	}
 	m.saved = nil
 	// The removal may have made room for the calls that were postponed.
 	m.h.continueCallsOf(m.actor, "")
-	for _, outcome := range dedup.ParseMoving(r.Body) {
+	for _, outcome := range batch {
 		// The record needs the actor's placement version to keep snapshots consistent.
 		outcome.Version = r.Version
 		m.startWrite(outcome)

@@ -152,6 +152,10 @@ func (t *Turn) FreeBytes() int { return t.freeBytes }
 // StateLimit returns the member's setting for the size of a state, in bytes.
 func (t *Turn) StateLimit() int { return t.i.h.cfg.Caller.MaxState() }
 
+// ClusterVersion returns the cluster version. A workflow or a topic stores and sends nothing that
+// needs a later one; see package upgrade.
+func (t *Turn) ClusterVersion() int { return t.e.Cluster }
+
 // IsListedOnlyBy reports whether err is in the Errors of the named workflow, and not in those of the
 // actor's own type. The workflow expects to recognize it, and could not.
 func (t *Turn) IsListedOnlyBy(workflow string, err error) bool {

@@ -34,10 +34,6 @@ type Actor interface {
 // MaxAttempts is the number of attempts after which a message or a reminder is not retried.
 const MaxAttempts = 3
 
-// Crashed is the suffix of the error text for a message that was given up because its handler
-// seems to kill the process. Callers match it to recognize that case.
-const Crashed = "the process ended or the key moved during the last one"
-
 // The pause before a retry doubles from firstBackoff to maxBackoff.
 const (
 	firstBackoff = time.Second
@@ -96,7 +92,7 @@ func (a *Attempts) begin(e *protocol.Execute, process uint64, method string) (fa
 		a.Count--
 	}
 	if a.Count >= MaxAttempts && !protocol.IsInternal(method) {
-		return fail(e, protocol.AppPanic, "%s of %s did not finish in %d attempts; %s", method, e.Key, a.Count, Crashed)
+		return fail(e, protocol.AppPanic, "%s of %s did not finish in %d attempts; %s", method, e.Key, a.Count, crashMark)
 	}
 	a.Count = a.Count + 1
 	a.Running = e.Next.Epoch.Number

@@ -41,8 +41,8 @@ func Retry(sender protocol.Key, id string) protocol.Request {
 	return controlRequest(sender, &controlBody{Op: opRetry, ID: id})
 }
 
-// Discard returns the request that deletes a dead letter. It fails with protocol.AppNotFound if the
-// sender has no such dead letter.
+// Discard returns the request that deletes a dead letter, or the page that an UndecodableError has
+// named. It fails with protocol.AppNotFound if the sender has neither.
 func Discard(sender protocol.Key, id string) protocol.Request {
 	return controlRequest(sender, &controlBody{Op: opDiscard, ID: id})
 }
@@ -76,22 +76,25 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 		}
 		return answer(e, appendPages(nil, e.State))
 	case opExplain:
-		var c cursor
-		// The cursor has the attempts of only one message. It may have moved on to another.
-		if data, _ := e.State.Data(cursorPage(b.Peer.Key)); !decode(data, &c) || c.Next.ID != b.ID || c.Next.Error == "" {
-			return answer(e, nil)
-		}
-		return answer(e, fmt.Appendf(nil, "attempt %d failed: %s", c.Next.Retries, c.Next.Error))
+		return answer(e, explain(e, cursorPage(b.Peer.Key), b.ID))
 	case opRetry, opDiscard:
+		if data, exists := e.State.Data(b.ID); exists && b.Op == opDiscard && isUndecodable(b.ID, data) {
+			out.remove(b.ID)
+			break
+		}
 		page := protocol.DeadLetterPrefix + b.ID
-		var m Message
-		if data, _ := e.State.Data(page); !decode(data, &m) {
+		data, exists := e.State.Data(page)
+		if !exists {
 			return fail(e, protocol.AppNotFound,
 				"%s has no dead letter %q; a message that still waits can be discarded only with its queue",
 				e.Key, b.ID)
 		}
 		out.remove(page)
 		if b.Op == opRetry {
+			m, _, err := Parse(page, data)
+			if err != nil {
+				return env.undecodable(e, err)
+			}
 			// Both fields describe the failure. A time in the future would also delay the message.
 			m.At = 0
 			m.Error = ""
@@ -99,7 +102,8 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 		}
 	case opDiscardQueue:
 		for page := range e.State.Under(queueOf(b.Peer.Key), "") {
-			if m, _ := Parse(page.Name, page.Data); protocol.IsInternal(m.OnFailure) { // a workflow step waits for the outcome
+			m, _, err := Parse(page.Name, page.Data)
+			if err == nil && protocol.IsInternal(m.OnFailure) { // a workflow step waits for the outcome
 				out.finish(page.Name, &m, &discarded)
 			} else {
 				// It may have run, so OnFailure must not undo it.
@@ -107,8 +111,8 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 			}
 		}
 		for page := range e.State.Under(due.DelayedPrefix, "") {
-			switch m, _ := Parse(page.Name, page.Data); {
-			case m.To != b.Peer.Key:
+			switch m, _, err := Parse(page.Name, page.Data); {
+			case err != nil || m.To != b.Peer.Key:
 			case m.OnFailure != "": // unlike a queued message it cannot have run, so its sender may undo it
 				failure := Outcome{AppCode: protocol.AppInvalid, Text: "an operator has discarded the message"}
 				out.finish(page.Name, &m, &failure)
@@ -123,4 +127,19 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 		return malformed(e)
 	}
 	return answer(e, nil, out.Take()...)
+}
+
+// explain returns why the message with an ID has not run, according to the cursor in a page. It
+// returns nil if the message was not tried.
+func explain(e *protocol.Execute, page, id string) []byte {
+	var c cursor
+	data, exists := e.State.Data(page)
+	if exists && !decode(data, &c) {
+		return fmt.Appendf(nil, "%s: %v", e.Key, &UndecodableError{page})
+	}
+	// The cursor has the attempts of only one message. It may have moved on to another.
+	if c.Next.ID != id || c.Next.Error == "" {
+		return nil
+	}
+	return fmt.Appendf(nil, "attempt %d failed: %s", c.Next.Retries, c.Next.Error)
 }

@@ -30,6 +30,9 @@
 //	@msg/delayed/TIME/...    a Message that enters its queue at that time
 //	@msg/dead/ID             a Message that has failed: a dead letter, kept for due.DeadLetterTTL
 //
+// A page that cannot be decoded is logged and listed, and stays until an operator discards it. It
+// holds up its own queue, and nothing else.
+//
 // # Snapshots and restores
 //
 // A snapshot reads keys at different times. That alone could find a payment in both accounts, or in

@@ -38,6 +38,19 @@ type Env struct {
 	Process uint64 // not 0; changes with each start of a member, and when a handler calls runtime.Goexit
 	Actor   Actor  // used only for protocol.DeliverMethod
 	Stats   *Stats
+	Log     Log
+}
+
+// Log is told of the failures for which no caller waits.
+type Log interface {
+	// Undecodable is called each time that a key needs a page that cannot be decoded.
+	Undecodable(key protocol.Key)
+}
+
+// undecodable logs an UndecodableError, and returns it as the outcome of e.
+func (env Env) undecodable(e *protocol.Execute, err error) *protocol.Executed {
+	env.Log.Undecodable(e.Key)
+	return fail(e, protocol.AppFailed, "%s: %v", e.Key, err)
 }
 
 // Run handles one request of the delivery protocol of durable messages, such as a notification or
@@ -49,9 +62,10 @@ func (p *Endpoint) Run(e *protocol.Execute, env Env) *protocol.Executed {
 		p.resume(e, env)
 	case protocol.NotifyMethod:
 		var from peer
-		if decode(e.Body, &from) {
-			p.notified(e, from.Key)
+		if !decode(e.Body, &from) {
+			return malformed(e)
 		}
+		p.notified(e, from.Key)
 	case protocol.FetchMethod:
 		return p.serveFetch(e, env)
 	case protocol.DeliverMethod:
@@ -79,14 +93,19 @@ func (p *Endpoint) resume(e *protocol.Execute, env Env) {
 	last := ""
 	for page := range e.State.Under(queuePrefix, "") {
 		if queue, _ := splitQueuePage(page.Name); queue != last {
-			m, _ := Parse(page.Name, page.Data)
-			p.call(notification(e.Key, m.To), nil)
-			env.Stats.waiting.note(m.At, env.Now)
+			if m, _, err := Parse(page.Name, page.Data); err != nil {
+				env.Log.Undecodable(e.Key)
+			} else {
+				p.call(notification(e.Key, m.To), nil)
+			}
+			env.Stats.waiting.note(due.WallIn(page.Data), env.Now)
 			last = queue
 		}
 	}
 	for page := range e.State.Under(cursorPrefix, "") {
-		if c := new(cursor); decode(page.Data, c) && p.inbox.sessions[c.From] == nil {
+		if c := new(cursor); !decode(page.Data, c) {
+			env.Log.Undecodable(e.Key)
+		} else if p.inbox.sessions[c.From] == nil {
 			p.notified(e, c.From)
 		}
 	}

@@ -50,6 +50,22 @@ func (m *Message) code(c *coder) {
 	c.bytes(&m.Body)
 }
 
+// forVersion returns m without the fields that are newer than a cluster version.
+func (m Message) forVersion(cluster int) (older Message) {
+	decode(encodeFor(&m, cluster), &older) // cannot fail
+	return older
+}
+
+// crashMark ends the Cause of a message that was given up because its handler seems to kill the
+// process. It is a part of the stored format, which has no code for that case. Never reword it.
+const crashMark = "the process ended or the key moved during the last one"
+
+// HasCrashed reports whether m tells OnFailure that the handler of the original message seems to
+// kill its process.
+func (m *Message) HasCrashed() bool {
+	return m.CauseCode == protocol.AppPanic && strings.HasSuffix(m.Cause, crashMark)
+}
+
 // Outcome is the answer or error with which a receiver has handled a durable message. It is
 // reported back to the sender.
 type Outcome struct {
@@ -120,8 +136,9 @@ const (
 )
 
 // Parse decodes the durable message in a page of its sender, and tells whether it is queued,
-// delayed or a dead letter. The Status is "" if the page holds no message.
-func Parse(page string, data []byte) (m Message, s Status) {
+// delayed or a dead letter. The Status is "" if the page holds no message. If the message cannot
+// be decoded, Parse returns its Status and an *UndecodableError.
+func Parse(page string, data []byte) (m Message, s Status, _ error) {
 	switch {
 	case strings.HasPrefix(page, queuePrefix):
 		s = Queued
@@ -129,99 +146,32 @@ func Parse(page string, data []byte) (m Message, s Status) {
 		s = Delayed
 	case strings.HasPrefix(page, protocol.DeadLetterPrefix):
 		s = Dead
+	default:
+		return Message{}, "", nil
 	}
-	if s == "" || !decode(data, &m) {
-		return Message{}, ""
+	if !decode(data, &m) {
+		return Message{}, s, &UndecodableError{page}
 	}
-	return m, s
+	return m, s, nil
 }
 
-// coder encodes or decodes fields, so that each format is written down once. A format is the sequence of
-// its fields as in package binenc. Trailing bytes are an error.
-type coder struct {
-	decodes bool
-	in      binenc.Reader
-	out     []byte
+// UndecodableError is the error for the page of a message, a reminder or a cursor that cannot be
+// decoded. Such a page stays until an operator discards it, because another binary may read it.
+type UndecodableError struct{ Page string }
+
+func (e *UndecodableError) Error() string {
+	return fmt.Sprintf("page %q cannot be decoded; run the version of Chainmail that wrote it, "+
+		"or pass its name as the ID to: cluster messages discard", e.Page)
 }
 
-type format interface{ code(*coder) }
-
-func encode(v format) []byte {
-	c := coder{out: make([]byte, 0, 128)}
-	v.code(&c)
-	return c.out
-}
-
-// decode decodes data into v, and reports whether data is well-formed. The byte slices of v refer
-// to data afterwards.
-func decode(data []byte, v format) bool {
-	c := coder{decodes: true, in: binenc.NewReader(data)}
-	v.code(&c)
-	return c.in.Whole()
-}
-
-func number[T ~uint16 | ~uint64 | ~int | ~int64](c *coder, v *T) {
-	if c.decodes {
-		*v = T(c.in.Number())
-	} else {
-		c.out = binenc.AppendNumber(c.out, uint64(*v))
+// isUndecodable reports whether a page is one for which an UndecodableError is returned.
+func isUndecodable(page string, data []byte) bool {
+	switch {
+	case strings.HasPrefix(page, cursorPrefix):
+		return !decode(data, new(cursor))
+	case strings.HasPrefix(page, due.ReminderPrefix):
+		return !decode(data, new(Reminder))
 	}
-}
-
-func (c *coder) flag(v *bool) {
-	n := 0
-	if *v {
-		n = 1
-	}
-	number(c, &n)
-	if c.decodes {
-		*v = n == 1
-	}
-}
-
-// fixed encodes or decodes a number as 8 big-endian bytes, for times and for fields whose size
-// must not change.
-func fixed[T ~uint64 | ~int](c *coder, v *T) {
-	if c.decodes {
-		*v = T(due.WallIn(c.in.Take(8)))
-	} else {
-		c.out = due.Wall(*v).Append(c.out)
-	}
-}
-
-func (c *coder) text(all ...*string) {
-	for _, v := range all {
-		if c.decodes {
-			*v = c.in.Text()
-		} else {
-			c.out = binenc.Append(c.out, *v)
-		}
-	}
-}
-
-func (c *coder) bytes(v *[]byte) {
-	if c.decodes {
-		*v = c.in.Bytes()
-	} else {
-		c.out = binenc.Append(c.out, *v)
-	}
-}
-
-// repeated encodes or decodes a list. Decoding fails at once if it has more than maximum items, because
-// an item takes more memory than its encoding.
-func repeated[T any, P interface {
-	*T
-	format
-}](c *coder, all *[]T, maximum int) {
-	n := len(*all)
-	number(c, &n)
-	if c.decodes && uint(n) > uint(maximum) {
-		c.in.Fail()
-	}
-	for i := 0; i < n && !c.in.Bad(); i++ {
-		if c.decodes {
-			*all = append(*all, *new(T))
-		}
-		P(&(*all)[i]).code(c)
-	}
+	_, _, err := Parse(page, data)
+	return err != nil
 }

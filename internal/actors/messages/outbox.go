@@ -6,6 +6,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
+	"chainmail/internal/upgrade"
 )
 
 const (
@@ -58,7 +59,11 @@ func (o *Outbox) Take() (changes []protocol.Change) {
 }
 
 // Send assigns an ID to m and queues it. If m.At is in the future, m enters its queue at that time.
+// It drops the fields that the cluster version does not allow yet.
 func (o *Outbox) Send(m Message) {
+	if o.e.Cluster < upgrade.Supported().Newest {
+		m = m.forVersion(o.e.Cluster)
+	}
 	o.sent++
 	m.ID = fmt.Sprintf("%s:%d", o.e.Next, o.sent) // stamps are never issued twice
 	if m.At > o.now {
@@ -131,7 +136,8 @@ const withdrawnMethod = "@withdrawn"
 // the queue, and the sender learns either outcome in the usual way.
 func Withdraw(state protocol.Pages, tags map[string]bool, cause protocol.AppError) (changes []protocol.Change) {
 	for page := range state.Under(queuePrefix, "") {
-		if m, _ := Parse(page.Name, page.Data); tags[m.Tag] && !protocol.IsInternal(m.Method) {
+		m, _, err := Parse(page.Name, page.Data)
+		if err == nil && tags[m.Tag] && !protocol.IsInternal(m.Method) { // resume reports err
 			m.Method = withdrawnMethod
 			m.Body = nil
 			m.Cause = cause.Text
@@ -143,14 +149,17 @@ func Withdraw(state protocol.Pages, tags map[string]bool, cause protocol.AppErro
 }
 
 // releaseDelayed moves some of the delayed messages whose time has come to their queues.
-func (o *Outbox) releaseDelayed() {
+func (o *Outbox) releaseDelayed(log Log) {
 	for p := range o.e.State.Under(due.DelayedPrefix, "") {
 		if due.WallIn(p.Data) > o.now || len(o.changes) >= 2*maxBatchMessages {
 			return
 		}
-		if m, status := Parse(p.Name, p.Data); status != "" {
-			o.enqueue(&m)
+		m, _, err := Parse(p.Name, p.Data)
+		if err != nil {
+			log.Undecodable(o.e.Key)
+			continue
 		}
+		o.enqueue(&m)
 		o.remove(p.Name)
 	}
 }
@@ -173,8 +182,10 @@ func Notifications(e *protocol.Execute, changes []protocol.Change) (all []protoc
 		if ch.Delete || !strings.HasPrefix(ch.Name, queuePrefix) {
 			continue
 		}
-		if _, position := splitQueuePage(ch.Name); position == 1 {
-			m, _ := Parse(ch.Name, ch.Data)
+		if _, position := splitQueuePage(ch.Name); position != 1 {
+			continue
+		}
+		if m, _, err := Parse(ch.Name, ch.Data); err == nil { // resume reports err
 			all = append(all, notification(e.Key, m.To))
 		}
 	}

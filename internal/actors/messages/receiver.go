@@ -187,7 +187,9 @@ func (p *Endpoint) takeStep(s *session, t *step) {
 // also handles the receiver's requests to itself that only read or drop the cursor.
 func (p *Endpoint) deliver(e *protocol.Execute, env Env) *protocol.Executed {
 	var q stepRequest
-	decode(e.Body, &q)
+	if !decode(e.Body, &q) {
+		return malformed(e)
+	}
 	s := p.inbox.sessions[q.Key]
 	if s == nil || s.step == nil || s.step.token != q.Token { // rule 1
 		return fail(e, protocol.AppGone, "the activation of %s that has fetched these messages has ended", e.Key)
@@ -196,7 +198,7 @@ func (p *Endpoint) deliver(e *protocol.Execute, env Env) *protocol.Executed {
 	c := cursor{From: s.from}
 	data, hasCursor := e.State.Data(page)
 	if hasCursor && !decode(data, &c) {
-		return malformed(e)
+		return env.undecodable(e, &UndecodableError{page})
 	}
 	switch {
 	case t.isRead:

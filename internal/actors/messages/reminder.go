@@ -54,15 +54,18 @@ func (r *Reminder) message(key protocol.Key, name string) Message {
 	return Message{At: r.Planned, ID: "reminder:" + name, To: key, Method: r.Method, Body: r.Body, Error: r.attempts.Error}
 }
 
-// ReminderIn decodes the reminder in a page of a key, and returns it as the message that the key
-// will get. ok is false if the page holds no reminder.
-func ReminderIn(key protocol.Key, page string, data []byte) (m Message, ok bool) {
-	name, ok := strings.CutPrefix(page, due.ReminderPrefix)
-	var r Reminder
-	if !ok || !decode(data, &r) {
-		return m, false
+// ParseListed is like Parse for a page of key, but also returns a reminder, as the delayed message
+// that the key will get.
+func ParseListed(key protocol.Key, page string, data []byte) (Message, Status, error) {
+	name, isReminder := strings.CutPrefix(page, due.ReminderPrefix)
+	if !isReminder {
+		return Parse(page, data)
 	}
-	return r.message(key, name), true
+	r, ok := ParseReminder(data)
+	if !ok {
+		return Message{}, Delayed, &UndecodableError{page}
+	}
+	return r.message(key, name), Delayed, nil
 }
 
 // Schedule returns the next time of a reminder after now, or 0 if there is none.
@@ -73,13 +76,13 @@ type Schedule func(r *Reminder, now due.Wall) due.Wall
 // again if more is due.
 func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 	out := NewOutbox(e, env)
-	out.releaseDelayed()
+	out.releaseDelayed(env.Log)
 	out.expireDeadLetters()
 	if len(out.changes) > 0 {
 		return answer(e, nil, out.Take()...)
 	}
 	isExpired := due.IsExpired(e.State, func() due.Wall { return env.Now })
-	first := firstDue(e.State, env.Now)
+	first := firstDue(e, env)
 	if isExpired {
 		// Only the reminders that were planned before the expiry may still see the state.
 		first = firstBeforeExpiry(e.State)
@@ -87,10 +90,7 @@ func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 	if first == nil {
 		return answer(e, nil)
 	}
-	r, ok := ParseReminder(first.Data)
-	if !ok {
-		return malformed(e)
-	}
+	r, _ := ParseReminder(first.Data) // the search has decoded it before
 	name, x, verdict := first.Name[len(due.ReminderPrefix):], (*protocol.Executed)(nil), Final
 	if r.attempts.hasBegun(e) {
 		env.Stats.lateness.note(r.Planned, env.Now)
@@ -156,11 +156,17 @@ func Expire(e *protocol.Execute, env Env) *protocol.Executed {
 	return x
 }
 
-// firstDue returns the page of the reminder that has been due for the longest time, or nil.
-func firstDue(state protocol.Pages, now due.Wall) (first *protocol.Page) {
-	for p := range state.Under(due.ReminderPrefix, "") {
-		if at := due.WallIn(p.Data); at <= now && (first == nil || at < due.WallIn(first.Data)) {
+// firstDue returns the page of the reminder that has been due for the longest time, or nil. It logs
+// and skips a reminder that cannot be decoded, which would block all others.
+func firstDue(e *protocol.Execute, env Env) (first *protocol.Page) {
+	for p := range e.State.Under(due.ReminderPrefix, "") {
+		if at := due.WallIn(p.Data); at > env.Now || first != nil && at >= due.WallIn(first.Data) {
+			continue
+		}
+		if _, ok := ParseReminder(p.Data); ok {
 			first = p
+		} else {
+			env.Log.Undecodable(e.Key)
 		}
 	}
 	return first
@@ -183,8 +189,8 @@ func firstBeforeExpiry(state protocol.Pages) (first *protocol.Page) {
 // earlier tick, but not that of another message which had the same reminder name.
 func (o *Outbox) keepFailedReminder(m Message, why string) {
 	var old Message
-	data, _ := o.e.State.Data(protocol.DeadLetterPrefix + m.ID)
-	if decode(data, &old) && (old.Method != m.Method || !bytes.Equal(old.Body, m.Body)) {
+	data, exists := o.e.State.Data(protocol.DeadLetterPrefix + m.ID)
+	if exists && (!decode(data, &old) || old.Method != m.Method || !bytes.Equal(old.Body, m.Body)) {
 		m.ID += ":" + hash(m.Method, string(m.Body))
 	}
 	o.keepDeadLetter(m, why)

@@ -81,7 +81,11 @@ func (p *Endpoint) serveFetch(e *protocol.Execute, env Env) *protocol.Executed {
 		return fail(e, protocol.AppUnavailable, "%s cannot hand out messages at version %d", e.Key, e.Version)
 	case acked == 0:
 		// Nothing is acknowledged, or those messages have been removed already.
-		return answer(e, encode(p.nextBatch(e, &f, head)))
+		b, err := p.nextBatch(e, &f, head)
+		if err != nil {
+			return env.undecodable(e, err)
+		}
+		return answer(e, encode(b))
 	case !p.hasPreImages(e):
 		// A running snapshot must get the queue from before the removal.
 		p.savePreImages(e)
@@ -95,7 +99,10 @@ func (p *Endpoint) serveFetch(e *protocol.Execute, env Env) *protocol.Executed {
 	}
 	out := NewOutbox(e, env)
 	for _, page := range head[:acked] {
-		m, _ := Parse(page.Name, page.Data)
+		m, _, err := Parse(page.Name, page.Data)
+		if err != nil { // its sender may need the outcome
+			return env.undecodable(e, err)
+		}
 		// The receiver sends no outcome for a success that needs no reply.
 		result := new(Outcome)
 		if i := slices.IndexFunc(f.Outcomes, func(o Outcome) bool { return o.ID == m.ID }); i >= 0 {
@@ -119,8 +126,9 @@ func idOf(page *protocol.Page) string {
 }
 
 // nextBatch selects the messages with which to answer a fetch, from the first pages of the
-// receiver's queue. A message that may have been tried before is sent alone.
-func (p *Endpoint) nextBatch(e *protocol.Execute, f *fetch, head []*protocol.Page) *batch {
+// receiver's queue. A message that may have been tried before is sent alone. It fails if the first
+// message cannot be decoded, because later ones must not overtake it.
+func (p *Endpoint) nextBatch(e *protocol.Execute, f *fetch, head []*protocol.Page) (*batch, error) {
 	b := new(batch)
 	if len(head) == 0 {
 		// Positions begin again in an empty queue, so new messages would look like redeliveries.
@@ -128,7 +136,7 @@ func (p *Endpoint) nextBatch(e *protocol.Execute, f *fetch, head []*protocol.Pag
 		if len(p.handedOut) == 0 {
 			p.handedOut = nil
 		}
-		return b
+		return b, nil
 	}
 	h := p.handedOutTo(e, f.Receiver, head)
 	if !f.Continues {
@@ -145,12 +153,17 @@ func (p *Endpoint) nextBatch(e *protocol.Execute, f *fetch, head []*protocol.Pag
 		} else if b.IsRedelivery || f.OnlyOne || size >= maxBatchBytes || len(page.Data) >= maxBatchBytes {
 			break
 		}
-		m, _ := Parse(page.Name, page.Data)
+		m, _, err := Parse(page.Name, page.Data)
+		if err != nil && i == 0 {
+			return nil, err
+		} else if err != nil {
+			break
+		}
 		b.Messages = append(b.Messages, m)
 		h.last = position
 		size = size + len(page.Data)
 	}
-	return b
+	return b, nil
 }
 
 // handedOutTo returns the record of which queued messages a receiver has already been given, and

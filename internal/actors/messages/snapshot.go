@@ -1,6 +1,7 @@
 package messages
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -48,9 +49,13 @@ func OriginalKey(name string) (k protocol.Key) {
 
 // PagesIn returns the state that a key had when a snapshot began, given the pages of the key that
 // stores this pre-image. The result is empty if the key did not exist then.
-func PagesIn(preImage map[string][]byte) map[string][]byte {
+func PagesIn(preImage map[string][]byte) (map[string][]byte, error) {
 	r := binenc.NewReader(preImage[preImagePage])
-	return r.Pages()
+	pages := r.Pages()
+	if !r.Whole() {
+		return nil, errors.New("its pre-image cannot be decoded")
+	}
+	return pages, nil
 }
 
 // appendPages encodes the pages of a key that belong in a snapshot.
