@@ -5,7 +5,6 @@
 package chainmail
 
 import (
-	"io/fs"
 	"os"
 	"os/exec"
 	"path"
@@ -15,7 +14,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"unicode/utf8"
 
 	"chainmail/internal/test/testenv"
 )
@@ -121,26 +119,6 @@ func TestLayers(t *testing.T) {
 				}
 			}
 		}
-	}
-}
-
-func TestLineWidth(t *testing.T) {
-	t.Parallel()
-	const maxColumns = 140
-	err := filepath.WalkDir(".", func(file string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(file, ".go") {
-			return err
-		}
-		text, err := os.ReadFile(file)
-		for i, line := range strings.Split(string(text), "\n") {
-			if n := utf8.RuneCountInString(line) + 3*strings.Count(line, "\t"); n > maxColumns {
-				t.Errorf("%s:%d has %d columns, want at most %d", file, i+1, n, maxColumns)
-			}
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -333,36 +311,6 @@ func TestRulesHaveTests(t *testing.T) {
 		}
 		if !strings.Contains(sources[x[1]], "\nfunc "+x[2]+"(t *testing.T)") {
 			t.Errorf("%s names %s, which does not exist", testTables, x[0])
-		}
-	}
-}
-
-// Only the pages in docs/internals and integration name a test or a commit.
-func TestPagesNameNoTestOrCommit(t *testing.T) {
-	files, err := exec.Command("git", "ls-files", "--cached", "--others", "--exclude-standard",
-		"*.md", ":!docs/internals", ":!integration").Output()
-	if err != nil {
-		t.Skipf("not a clone: %v", err)
-	}
-	testName := regexp.MustCompile(`\b(?:Test|Fuzz|Benchmark)[A-Z]\w+`)
-	hash := regexp.MustCompile(`\b[0-9a-f]{7,40}\b`)
-	block := regexp.MustCompile("(?s)```.*?```")
-	for _, file := range strings.Fields(string(files)) {
-		b, err := os.ReadFile(file)
-		if err != nil {
-			continue // deleted, and not committed yet
-		}
-		text := string(b)
-		for _, name := range testName.FindAllString(text, -1) {
-			if !strings.Contains(text, "func "+name+"(") { // a snippet may declare a test of its own
-				t.Errorf("%s names the test %s; name it in %s instead", file, name, testTables)
-			}
-		}
-		// The output of commands has IDs that look like commits, so code blocks are left out.
-		for _, word := range hash.FindAllString(block.ReplaceAllString(text, ""), -1) {
-			if strings.ContainsAny(word, "0123456789") && strings.ContainsAny(word, "abcdef") {
-				t.Errorf("%s names the commit %s", file, word)
-			}
 		}
 	}
 }

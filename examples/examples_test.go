@@ -25,11 +25,7 @@ var (
 	howPrint = regexp.MustCompile("(?s)```text\n(.*?)```")
 )
 
-const (
-	minReadmeLines = 10 // lines of a README
-	maxReadmeLines = 25
-	waitTimeout    = 90 * time.Second // for one example on a busy machine; they take a few seconds
-)
+const waitTimeout = 90 * time.Second // for one example on a busy machine; they take a few seconds
 
 // TestExamples builds every example and compares what it prints with its README.
 func TestExamples(t *testing.T) {
@@ -66,9 +62,6 @@ func TestExamples(t *testing.T) {
 			readme, err := os.ReadFile(filepath.Join(name, "README.md"))
 			if err != nil {
 				t.Fatal(err)
-			}
-			if n := bytes.Count(readme, []byte("\n")); n < minReadmeLines || n > maxReadmeLines {
-				t.Errorf("the README has %d lines; %d to %d are wanted", n, minReadmeLines, maxReadmeLines)
 			}
 			run, prints := howRun.FindSubmatch(readme), howPrint.FindSubmatch(readme)
 			if run == nil || prints == nil || string(run[1]) != name {

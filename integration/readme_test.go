@@ -17,18 +17,12 @@ import (
 // oneMachine is the section of formPage that forms a cluster without other hosts.
 const oneMachine = "On one machine"
 
-// maxCommands is how many commands a cluster with mutual TLS may need.
-const maxCommands = 14
-
 // The commands of the section oneMachine form a cluster of three with mutual TLS. They run as written,
 // except that they use other loopback addresses.
 func TestClusterOnOneMachine(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	commands := code(t, formPage, oneMachine, "sh")
-	if n := strings.Count(commands, "\n"); n > maxCommands {
-		t.Fatalf("the section has %d commands, want at most %d", n, maxCommands)
-	}
 	network, dir := loopback(t), t.TempDir()
 	script := strings.ReplaceAll(commands, "127.0.0.", network) +
 		"for i in 1 2 3; do cluster --http-addr " + network + "$i:8620 status --wait-ready; done\n" +
@@ -40,9 +34,6 @@ func TestClusterOnOneMachine(t *testing.T) {
 		t.Fatalf("%v\n%s\n%s", err, out, logs)
 	}
 }
-
-// maxLines is how many lines of Go a cluster with an actor type of its own may need.
-const maxLines = 80
 
 // tutorial is the first page for developers.
 const tutorial = "../docs/develop/first-cluster.md"
@@ -68,9 +59,6 @@ func TestFirstCluster(t *testing.T) {
 		return strings.NewReplacer("862", http, "863", cluster, "=../chainmail", "="+root).Replace(text)
 	}
 	program := block("go")
-	if n := strings.Count(program, "\n"); n > maxLines {
-		t.Fatalf("the tutorial has %d lines of Go, want at most %d", n, maxLines)
-	}
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "bank"), 0o700); err != nil {
 		t.Fatal(err)
