@@ -8,7 +8,6 @@ DURATION ?= 2h
 WHOLE_FOR ?= 5m
 FUZZTIME ?= 30s
 RANDOM_START := $(shell date +%s)000
-STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 APIDIFF := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 
@@ -88,16 +87,17 @@ nightly: ## everything else: other programs, random seeds, fuzzing, mutants; STE
 
 # Parts of the tiers.
 
-vet: ## format and vet
+format:
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "run gofmt -w" $$unformatted; exit 1; }
+
+vet: format ## format, and vet the modules that make test runs
 	$(GO) vet ./...
 	cd bench && $(GO) vet ./...
 	cd server/tracing && $(GO) vet ./...
 
-lint: vet ## vet and staticcheck, and golangci-lint where it is installed
+lint: format ## golangci-lint, with vet and staticcheck, on the code of every module that is newer than 0.1.0; Biome on new JavaScript
 	! grep -rn --include=\*.go --exclude-dir=testenv --exclude-dir=bench --exclude-dir=tickets "synctest.Test(" . # use testenv.VirtualTime
-	$(GO) run $(STATICCHECK) ./...
-	if command -v golangci-lint >/dev/null; then golangci-lint run; fi
+	.ci/lint
 
 vet-macos: ## vet for darwin/arm64, which compiles everything again
 	GOOS=darwin GOARCH=arm64 $(GO) vet ./...
@@ -209,5 +209,5 @@ module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all 
 	find . -name go.mod -exec perl -pi -e 's{\s\K\Q$$ENV{OLD}\E(?=[/\s])}{$$ENV{NEW}}g' {} +
 	gofmt -w . # the imports may have another order now
 
-.PHONY: apidiff help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration integration-all \
+.PHONY: apidiff help build demo check test ci nightly format vet lint vulnerabilities race race-all packages integration integration-all \
 	vet-macos hundred simtest sim wholetest whole mutants planted planted-known model fuzz soak bench cover reference module

@@ -14,6 +14,8 @@ jobs:
     timeout-minutes: 30 # the first run has no build cache
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the history tells new code from old
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
