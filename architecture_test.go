@@ -36,7 +36,7 @@ const (
 // rows, so each of them can be read and tested without those after it.
 var layers = []layer{
 	{packages: "internal/binenc internal/budget internal/descriptors internal/detector internal/logging internal/dns internal/plural " +
-		"internal/msgpack internal/syncx internal/watchdog rpc"},
+		"internal/msgpack internal/syncx internal/watchdog rpc server/internal/escape"},
 	{packages: "internal/peer internal/machine internal/raw"},
 	{packages: "ring", without: "* net", why: "the ring is pure, and knows nobody"},
 	{packages: "transport", without: "rpc ring internal/peer " + raftAndStores, why: "it moves bytes"},
@@ -76,6 +76,7 @@ var layers = []layer{
 	{packages: "chainmailtest server/internal/config internal/api server/metrics"},
 	{packages: "internal/rows"},
 	{packages: "server/httpapi", without: postgres + " github.com/spf13/cobra", why: "the HTTP API does not need the command"},
+	{packages: "server/internal/agent", without: postgres + " github.com/spf13", why: "the agent knows no command and no flag"},
 	{packages: "server", without: postgres, why: "only programs that import engine/store/postgres get the driver"},
 	{packages: "internal/demo/load cmd/cluster/demo/navaids"},
 	{packages: "internal/demo"},

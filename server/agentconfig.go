@@ -2,22 +2,17 @@ package server
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io/fs"
-	"net"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/pflag"
 
 	"chainmail"
-	"chainmail/engine/store"
 	"chainmail/server/internal/config"
 )
 
 // agentFlags are the flags from which an agent gets its configuration, at the start and at each
-// reload. If only path is set, load returns the settings of that file.
+// reload. If only path is set, Load returns the settings of that file.
 type agentFlags struct {
 	path  string // configuration file or directory; "" with --dev
 	isDev bool
@@ -67,8 +62,8 @@ func (o *agentFlags) validate(f *pflag.FlagSet) error {
 	return nil
 }
 
-// load reads the configuration, applies the flags to it, and validates the result.
-func (o *agentFlags) load() (*config.File, config.Agent, error) {
+// Load reads the configuration, applies the flags to it, and validates the result.
+func (o *agentFlags) Load() (*config.File, config.Agent, error) {
 	f, err := o.read()
 	if err != nil {
 		return nil, config.Agent{}, fail(exitUsage, seeExample, "%w", err)
@@ -130,26 +125,9 @@ func (o *agentFlags) override(f *config.File) (applied []string) {
 
 // readConfig reads and validates a configuration file or directory.
 func readConfig(path string) (*config.File, config.Agent, error) {
-	return (&agentFlags{path: path}).load()
+	return (&agentFlags{path: path}).Load()
 }
 
 // seeExample is the hint for configuration errors: the command that prints every setting with its
 // default.
 const seeExample = "cluster config example"
-
-// startHint returns the "Next:" hint for a member that could not start. The error itself names the
-// port or the path.
-func startHint(err error) string {
-	isDenied := errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOTDIR)
-	switch {
-	case errors.Is(err, syscall.EADDRINUSE), isDenied && errors.As(err, new(*net.OpError)):
-		return "choose another port with --http-port or --cluster-port (ports.http, ports.cluster)"
-	case isDenied:
-		return "give this user access to that path; for data, choose a directory it can write to with --data-dir"
-	case errors.Is(err, chainmail.ErrSuperseded):
-		return supersededHint
-	case errors.Is(err, store.ErrIdentity), errors.Is(err, store.ErrInUse):
-		return "give each member its own --node-id and --data-dir (node_id, data_dir), the same at every start"
-	}
-	return restartHint
-}

@@ -22,6 +22,7 @@ import (
 	"chainmail/internal/actors/host"
 	"chainmail/internal/api"
 	"chainmail/internal/subcommand"
+	"chainmail/server/internal/escape"
 )
 
 // cli holds what all commands share: streams, global flags and the API client's settings. Each
@@ -270,7 +271,7 @@ func (c *cli) printResult(v any, err error, table func(w io.Writer)) error {
 
 // say writes a human-readable message to stderr.
 func (c *cli) say(format string, args ...any) {
-	io.WriteString(c.stderr, escaped(fmt.Sprintf(format+"\n", args...), "\n"))
+	io.WriteString(c.stderr, escape.Unprintable(fmt.Sprintf(format+"\n", args...), "\n"))
 }
 
 // progressInterval is the time between two messages about the progress of long work.

@@ -1,12 +1,11 @@
 package server
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
-	"chainmail/internal/api"
+	"chainmail/server/internal/agent"
 	"chainmail/server/internal/config"
 )
 
@@ -23,11 +22,11 @@ func configValidateCmd(c *cli) *cobra.Command {
 			return err
 		}
 		a.Node.Types = c.program.Types
-		grants, err := validateConfig(a)
+		unused, err := agent.Validate(a, c.types)
 		if err != nil {
 			return fail(exitUsage, "", "%s: %w", args[0], err)
 		}
-		for _, why := range unusedGrants(grants, c.types, certificateCluster(a.Node) != "") {
+		for _, why := range unused {
 			c.say("warning: %s: %s", a.TokenFile, why)
 		}
 		c.say("%s is valid", args[0])
@@ -60,12 +59,4 @@ func configExampleCmd(c *cli) *cobra.Command {
 		return err
 	}
 	return cmd
-}
-
-// validateConfig checks a configuration against the binary's actor types, and that the files it
-// names are usable. It returns the grants of the token file.
-func validateConfig(a config.Agent) (api.Grants, error) {
-	grants, _, err := (&tokenFile{path: a.TokenFile}).read()
-	_, keys := clusterKeys(a.ClusterKeyFile)
-	return grants, cmp.Or(a.Node.Check(), err, keys, a.Node.CheckFiles())
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -20,13 +21,11 @@ import (
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/admin"
-	"chainmail/chainmailtest"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/member"
 	"chainmail/internal/pki"
 	"chainmail/internal/pki/certs"
-	"chainmail/internal/test/testenv"
 )
 
 // withTLS wraps a listener as an agent without a token file does.
@@ -37,7 +36,9 @@ func withTLS(t *testing.T, l net.Listener, x chainmail.TLS) net.Listener {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return listenTLS(l, set, false)
+	return tls.NewListener(l, &tls.Config{
+		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: set.Roots(), Certificates: []tls.Certificate{*set.Certificate()},
+	})
 }
 
 // leave asks the other members over TLS whether the member has left. If none of them has an API, it
@@ -167,28 +168,6 @@ func TestErrorsSayWhatToAdd(t *testing.T) {
 			t.Errorf("%v: code %d, %s\nwant %d and %q", x.args, code, out, x.code, x.says)
 		}
 	}
-}
-
-// Without leave_timeout, a departure on SIGTERM is ended only when it stalls.
-func TestSlowLeaveIsNoStall(t *testing.T) {
-	testenv.SkipIfShort(t)
-	testenv.VirtualTime(t, func(t *testing.T) {
-		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 2, Replicas: 1})}
-		s.fill(256 << 10)
-		s.do("cluster limits --rate 48KiB")
-		s.remove(1)
-		stall := make(chan error, 1)
-		go func() { stall <- awaitStall(t.Context(), s.Node(1)) }()
-		time.Sleep(leaveStallTimeout + 3*leaveProgressInterval)
-		if len(stall) > 0 || s.placement().Running == nil {
-			t.Fatalf("got %d stalls and the placement %s, want a departure that still runs", len(stall), s.placement())
-		}
-		s.Kill(0)
-		time.Sleep(leaveStallTimeout + 4*leaveProgressInterval)
-		if len(stall) == 0 {
-			t.Error("got no stall without a leader, want one")
-		}
-	})
 }
 
 // After an abort, the command says that the member stays. The agent is ready, and can leave later.

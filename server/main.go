@@ -1,29 +1,3 @@
-// Package server builds the complete server and command-line tool for a cluster with an
-// application's own actor types:
-//
-//	func main() { server.Main(Accounts, Orders) }
-//
-// With [Run], the application can also configure the member, use its Node, and add HTTP routes and
-// subcommands.
-//
-// The subcommand agent runs a member. Most other subcommands (status, change, actors and so on)
-// are clients of the members' HTTP API. docs/reference/commands.md describes the commands. Help
-// texts use the name of the binary, and hints always say "cluster". Environment variables always
-// have the prefix CLUSTER_, as in CLUSTER_HTTP_ADDR. Importing package internal/demo adds the
-// subcommand demo.
-//
-// Exit codes:
-//
-//	0   done, or healthy
-//	1   refused or failed
-//	2   wrong usage or invalid configuration; nothing was sent
-//	3   no member answers, or there is no leader
-//	4   reachable, but not healthy
-//	5   conflict: for example, the placement has changed
-//	6   stopped waiting; the change continues
-//	7   the checks before a change failed
-//	8   the plan contains changes
-//	130 interrupted; the change continues
 package server
 
 import (

@@ -16,6 +16,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/status"
+	"chainmail/server/internal/agent"
 	"chainmail/server/internal/config"
 )
 
@@ -144,7 +145,7 @@ func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, e
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
 		return last, fail(exitGaveUp, "cluster status", "member %s is still joining after %s: %s",
-			last.Member, c.timeout, firstFailed(last.Checks))
+			last.Member, c.timeout, agent.FirstFailed(last.Checks))
 	}
 	return last, err
 }
@@ -196,7 +197,7 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
 // keys, or "" if all is well.
 func whyNotReady(ctx context.Context, cl *api.Client, s api.Status) (string, error) {
 	if !s.Ready {
-		return firstFailed(s.Checks), nil
+		return agent.FirstFailed(s.Checks), nil
 	}
 	members, err := api.ListMembers.Call(ctx, cl, nil)
 	if err != nil {
@@ -225,16 +226,6 @@ func isTransient(err error) bool {
 		return p.Code == "no-leader" || p.Code == "not-ready" || p.Code == "unavailable" || p.Code == "closed"
 	}
 	return errors.Is(err, api.ErrNoEndpoint)
-}
-
-// firstFailed returns the name and the reason of a member's first failed readiness check, or "".
-func firstFailed(checks []admin.Check) string {
-	for _, x := range checks {
-		if !x.OK {
-			return x.Name + ": " + x.Why
-		}
-	}
-	return ""
 }
 
 func membersCmd(c *cli) *cobra.Command {

@@ -29,7 +29,7 @@ func TestReferenceOfCommands(t *testing.T) {
 	page.Paragraph("## Global flags")
 	addFlags(t, &page, root)
 
-	source, err := os.ReadFile("main.go")
+	source, err := os.ReadFile("doc.go")
 	if err != nil {
 		t.Fatal(err)
 	}

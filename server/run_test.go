@@ -8,18 +8,14 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/go-hclog"
 	raftmetrics "github.com/hashicorp/go-metrics/compat"
 
 	"chainmail"
-	"chainmail/actor"
-	"chainmail/actor/counter"
 	"chainmail/internal/process"
 )
 
@@ -134,42 +130,6 @@ func TestRemovalDuringSetup(t *testing.T) {
 	args := []string{"agent", "--dev", "--http-addr", "127.0.0.1:0", "--public-addr", "127.0.0.1:0", "--stop-on-stdin-eof"}
 	if got := newCLI("shop", program, strings.NewReader(""), io.Discard, &log).run(t.Context(), args); got != exitOK {
 		t.Errorf("got exit code %d, want 0:\n%s", got, &log)
-	}
-}
-
-func TestEventStreamOfApplicationEndsWithMember(t *testing.T) {
-	running, stop := context.WithCancel(t.Context())
-	routes := http.NewServeMux()
-	routes.HandleFunc("/live", func(_ http.ResponseWriter, r *http.Request) { stop(); <-r.Context().Done() })
-	routes.HandleFunc("/order", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Context().Err()) })
-	h := withStreamsUntil(running, routes)
-	r := httptest.NewRequest("GET", "/live", nil)
-	r.Header.Set("Accept", "text/event-stream")
-	h.ServeHTTP(httptest.NewRecorder(), r)
-
-	w := httptest.NewRecorder()
-	if h.ServeHTTP(w, httptest.NewRequest("GET", "/order", nil)); w.Body.String() != "<nil>" {
-		t.Errorf("got the context error %s for another request, want none", w.Body)
-	}
-}
-
-func TestOnReadyIsRetried(t *testing.T) {
-	node, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer node.Close()
-	onReady := func(ctx context.Context, a actor.Asker) error {
-		n, err := counter.New(a).Add(ctx, "calls", 1)
-		if n == 1 {
-			return errors.New("not yet")
-		}
-		return err
-	}
-	a := &agent{node: node, log: hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard}), program: Program{OnReady: onReady}}
-	a.callOnReady(t.Context())
-	if got, err := node.Counter().Add(t.Context(), "calls", 0); got != 2 || err != nil {
-		t.Errorf("got %d calls, %v, want 2", got, err)
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/view"
+	"chainmail/server/internal/agent"
 	"chainmail/server/internal/config"
 )
 
@@ -77,7 +78,7 @@ func healthCmd(c *cli) *cobra.Command {
 			return err
 		}
 		if !s.Ready {
-			return fail(exitUnhealthy, "cluster status", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
+			return fail(exitUnhealthy, "cluster status", "member %s is not ready: %s", s.Member, agent.FirstFailed(s.Checks))
 		}
 		return nil
 	})

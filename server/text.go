@@ -2,18 +2,16 @@ package server
 
 import (
 	"io"
-	"strconv"
-	"strings"
 	"text/tabwriter"
-	"unicode"
-	"unicode/utf8"
+
+	"chainmail/server/internal/escape"
 )
 
 // Keys and errors are printed escaped, because they may contain terminal control sequences.
 
 // oneLine makes s safe to print on one line of a terminal. It escapes every character that is not
 // printable, including line breaks and tabs.
-func oneLine(s string) string { return escaped(s, "") }
+func oneLine(s string) string { return escape.Unprintable(s, "") }
 
 // truncate shortens s to at most width characters, and marks the cut with an ellipsis.
 func truncate(s string, width int) string {
@@ -26,29 +24,12 @@ func truncate(s string, width int) string {
 // maxCellWidth is the maximum number of characters of a value that a table shows.
 const maxCellWidth = 80
 
-// escaped returns s with each character that is neither printable nor in keep replaced by a Go
-// escape sequence.
-func escaped(s, keep string) string {
-	var b strings.Builder
-	for len(s) > 0 {
-		r, n := utf8.DecodeRuneInString(s)
-		if unicode.IsPrint(r) && (r != utf8.RuneError || n > 1) || strings.ContainsRune(keep, r) {
-			b.WriteString(s[:n])
-		} else {
-			q := strconv.Quote(s[:n])
-			b.WriteString(q[1 : len(q)-1])
-		}
-		s = s[n:]
-	}
-	return b.String()
-}
-
 // printable is a writer that keeps terminal control sequences out of tables. It escapes
 // unprintable characters, except for the line breaks and tabs that separate the cells.
 type printable struct{ io.Writer }
 
 func (p printable) Write(b []byte) (int, error) {
-	if _, err := io.WriteString(p.Writer, escaped(string(b), "\n\t")); err != nil {
+	if _, err := io.WriteString(p.Writer, escape.Unprintable(string(b), "\n\t")); err != nil {
 		return 0, err
 	}
 	return len(b), nil

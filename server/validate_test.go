@@ -53,7 +53,7 @@ func TestValidateReportsLinesWithoutEffect(t *testing.T) {
 	dir := t.TempDir()
 	grants, path := filepath.Join(dir, "tokens"), filepath.Join(dir, "a.hcl")
 	for file, text := range map[string]string{
-		grants: "operate " + strings.Repeat("t", minTokenLength) +
+		grants: "operate " + strings.Repeat("t", 32) +
 			"\nask kv.* certificate:client/shop\nask kv.gte certificate:client/shop\n",
 		path: "node_id = \"a\"\nbind_addr = \"127.0.0.1\"\ndata_dir = \"\"\nstore {\n backend = \"memory\"\n}\n" +
 			"acl {\n token_file = \"" + grants + "\"\n}\n",

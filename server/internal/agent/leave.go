@@ -1,4 +1,4 @@
-package server
+package agent
 
 import (
 	"context"
@@ -60,12 +60,12 @@ func (a *agent) leaveUntilRestart(ctx context.Context, signals <-chan os.Signal)
 		a.log.Warn("stopping without leaving", "member", a.node.ID(), "error", err)
 		return nil
 	case errors.Is(err, chainmail.ErrRefused):
-		return fail(exitFailed, "start it again", "stopped without leaving: %w", err)
+		return fail(Leaving, "stopped without leaving: %w", err)
 	case errors.Is(err, chainmail.ErrLastMember) || errors.Is(err, chainmail.ErrNoCluster):
 		a.log.Info("no other member to hand over to: stopping without leaving", "member", a.node.ID(), "error", err)
 		return nil
 	default:
-		return fail(exitFailed, "cluster members, on another member", "%w", err)
+		return fail(Leaving, "%w", err)
 	}
 }
 

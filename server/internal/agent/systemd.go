@@ -1,4 +1,4 @@
-package server
+package agent
 
 import (
 	"cmp"
@@ -6,6 +6,9 @@ import (
 	"net"
 	"os"
 	"time"
+
+	"chainmail/admin"
+	"chainmail/server/internal/escape"
 )
 
 // watchdogInterval is the interval between keep-alive pings to systemd's watchdog. It must be less
@@ -39,8 +42,8 @@ func (a *agent) notifyReady(ctx context.Context) {
 	ticker := time.NewTicker(watchdogInterval)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
-		waits := firstFailed(a.node.Admin().Ready(ctx))
-		state := "WATCHDOG=1\nSTATUS=" + cmp.Or(oneLine(waits), "ready")
+		waits := FirstFailed(a.node.Admin().Ready(ctx))
+		state := "WATCHDOG=1\nSTATUS=" + cmp.Or(escape.Unprintable(waits, ""), "ready")
 		if waits == "" {
 			state += "\nREADY=1"
 		}
@@ -50,4 +53,14 @@ func (a *agent) notifyReady(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// FirstFailed returns the name and the reason of a member's first failed readiness check, or "".
+func FirstFailed(checks []admin.Check) string {
+	for _, x := range checks {
+		if !x.OK {
+			return x.Name + ": " + x.Why
+		}
+	}
+	return ""
 }

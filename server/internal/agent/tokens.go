@@ -1,7 +1,6 @@
-package server
+package agent
 
 import (
-	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -11,8 +10,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/spf13/cobra"
 
 	"chainmail/internal/actors/host"
 	"chainmail/internal/api"
@@ -27,32 +24,6 @@ const (
 	// tokenPollInterval is how often the agent checks whether the token file has changed.
 	tokenPollInterval = time.Second
 )
-
-func tokenCmd(c *cli) *cobra.Command {
-	cmd := newCommand("token FILE read|operate|ask TYPE.METHOD", cobra.MinimumNArgs(2),
-		"Create a token in a new file, and print the line that allows it in acl.token_file")
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		random := make([]byte, 32)
-		rand.Read(random)
-		token := hex.EncodeToString(random)
-		line := fmt.Sprintf("%s sha256:%x", strings.Join(args[1:], " "), api.HashToken(token))
-		if _, err := parseGrant(line); err != nil {
-			return usage("%w", err)
-		}
-		f, err := os.OpenFile(args[0], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-		if err != nil {
-			return fail(exitFailed, "", "%w", err)
-		}
-		_, err = f.WriteString(token + "\n")
-		if err = errors.Join(err, f.Close()); err != nil {
-			return fail(exitFailed, "", "%w", err)
-		}
-		c.say("created %s; commands use it after: export CLUSTER_TOKEN=$(cat %s)", args[0], shellQuote(args[0]))
-		_, err = fmt.Fprintln(c.stdout, line)
-		return err
-	}
-	return cmd
-}
 
 // tokenFile reads the API's access control file (acl.token_file), which grants rights to bearer
 // tokens and certificates, and detects its changes. An empty path means that none is configured.
@@ -98,7 +69,7 @@ func parseGrants(path, text string) (api.Grants, error) {
 	var all api.Grants
 	operates := false
 	for n, line := range secretLines(text) {
-		g, err := parseGrant(line)
+		g, err := ParseGrant(line)
 		if err != nil {
 			return nil, fmt.Errorf("acl.token_file: %s:%d: %w", path, n, err)
 		}
@@ -111,7 +82,8 @@ func parseGrants(path, text string) (api.Grants, error) {
 	return all, nil
 }
 
-func parseGrant(line string) (g api.Grant, err error) {
+// ParseGrant parses one line of a token file.
+func ParseGrant(line string) (g api.Grant, err error) {
 	right, holder, _ := strings.Cut(line, " ")
 	holder = strings.TrimSpace(holder)
 	switch right {

@@ -1,4 +1,4 @@
-package server
+package agent
 
 import (
 	"bufio"
@@ -68,10 +68,7 @@ func TestHealthChecksAndOperatorsGetIn(t *testing.T) {
 	if err := os.WriteFile(tokens, []byte("operate "+operator+"\nread "+reader+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	addr, _ := agentOf(t, fmt.Sprintf("acl {\n token_file = %q\n}\nlimits {\n http_connections = %d\n}", tokens, connections))
-	if code, out := ask(t, "status", "--wait-ready", "--timeout", "1m", "--http-addr", addr, "--token", operator); code != exitOK {
-		t.Fatal(out)
-	}
+	addr := readyAgent(t, fmt.Sprintf("acl {\n token_file = %q\n}\nlimits {\n http_connections = %d\n}", tokens, connections))
 	asOperator, asReader := "Authorization: Bearer "+operator, "Authorization: Bearer "+reader
 	const withoutBody = "Content-Length: 100\r\nExpect: 100-continue"
 	for _, c := range []struct {

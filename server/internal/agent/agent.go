@@ -1,7 +1,6 @@
-package server
+package agent
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -23,7 +22,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	dto "github.com/prometheus/client_model/go"
-	"github.com/spf13/cobra"
 
 	"chainmail"
 	"chainmail/coordinator"
@@ -38,7 +36,7 @@ import (
 // agent is one running member with its HTTP API.
 type agent struct {
 	cfg      config.Agent
-	flags    *agentFlags
+	source   Source
 	file     *config.File // the configuration with which the agent was started, including its flags
 	log      hclog.InterceptLogger
 	node     *chainmail.Node
@@ -61,41 +59,12 @@ type agent struct {
 	applyOverrides func(*chainmail.Config)
 }
 
-func agentCmd(c *cli) *cobra.Command {
-	cmd := newCommand("agent", cobra.NoArgs, "Run a member")
-	flags := &agentFlags{}
-	flags.register(cmd.Flags())
-	// The demo and tests pass this flag, so that their members stop even if the parent is killed.
-	lifeline := cmd.Flags().Bool("stop-on-stdin-eof", false, "stop when standard input ends")
-	cmd.Flags().MarkHidden("stop-on-stdin-eof")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := flags.validate(cmd.Flags()); err != nil {
-			return err
-		}
-		a := &agent{flags: flags}
-		if *lifeline {
-			a.lifeline = c.stdin.Reader
-		}
-		var err error
-		a.file, a.cfg, err = flags.load()
-		if err != nil {
-			return err
-		}
-		a.program, a.cfg.Node.Types = c.program, c.program.Types
-		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{
-			Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.stderr,
-		})
-		return a.run(cmd.Context())
-	}
-	return cmd
+// Run runs a member with its HTTP API until ctx ends, a signal stops it, or it leaves, is removed or
+// fails. An error is an *Error.
+func Run(ctx context.Context, o Options) error {
+	a := &agent{cfg: o.Config, file: o.File, source: o.Source, log: o.Log, lifeline: o.Lifeline, program: o.Program}
+	return a.run(ctx)
 }
-
-// The "Next:" hints for a member that has ended, or could not start.
-const (
-	restartHint    = "do what the error says, then start the member again" // for errors that name their remedy
-	removedHint    = "start it again: it returns to the ring by itself, unless an operator has removed it"
-	supersededHint = "a restart with this store does not help; see where the member runs: cluster members, on another member"
-)
 
 // run runs the member until it is told to stop, leaves, is removed, or fails.
 func (a *agent) run(ctx context.Context) error {
@@ -111,7 +80,7 @@ func (a *agent) run(ctx context.Context) error {
 	running, stopping := context.WithCancel(ctx)
 	if err := a.start(running); err != nil {
 		stopping()
-		return fail(exitFailed, startHint(err), "start: %w", err)
+		return fail(Starting, "start: %w", err)
 	}
 	defer a.stop()
 	defer stopping() // before stop, which would otherwise wait for the application's event streams
@@ -177,11 +146,9 @@ func (a *agent) callOnReady(ctx context.Context) {
 func (a *agent) exitResult() error {
 	switch err := a.node.Err(); {
 	case errors.Is(err, chainmail.ErrRemoved):
-		return fail(exitFailed, removedHint, "member %s: %w", a.node.ID(), err)
-	case errors.Is(err, chainmail.ErrSuperseded):
-		return fail(exitFailed, supersededHint, "member %s has failed: %w", a.node.ID(), err)
+		return fail(Running, "member %s: %w", a.node.ID(), err)
 	case err != nil:
-		return fail(exitFailed, restartHint, "member %s has failed: %w", a.node.ID(), err)
+		return fail(Running, "member %s has failed: %w", a.node.ID(), err)
 	}
 	a.log.Info("left the cluster", "member", a.node.ID())
 	return nil
@@ -216,7 +183,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	a.cfg.Node.HTTPAddr = advertisedAddr(l.Addr(), a.cfg.Node.Advertise)
 	a.cfg.Node.Logger = logging.Slog(a.log)
-	a.cfg.Node.Version = cmp.Or(a.program.Version, "chainmail-"+Version)
+	a.cfg.Node.Version = a.program.Version
 	var isServing atomic.Bool
 	a.cfg.Node.OnRemoved = func(context.Context) {
 		// A member that restarts while it drains may leave before it serves. Then stop ends the servers.
@@ -285,11 +252,11 @@ func (a *agent) stop() {
 // reload reads the configuration again and applies the log level, the limits and the transfer
 // limits. Certificates need no reload, because they are read at each handshake.
 func (a *agent) reload(ctx context.Context) {
-	if a.flags.isDev {
+	if a.source == nil {
 		// With --dev, there is no configuration file.
 		return
 	}
-	file, next, err := a.flags.load()
+	file, next, err := a.source.Load()
 	if err != nil {
 		a.log.Error("configuration is not taken", "error", err)
 		return

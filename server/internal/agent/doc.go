@@ -1,0 +1,17 @@
+// Package agent runs one member as a service: with its HTTP API, its token file, and its reactions to
+// signals. It knows no command, flag or exit code. Package server gets [Options] from the command
+// line, calls [Run], and turns an [Error] into a hint.
+//
+// The files are:
+//
+//	options.go, error.go    what the command line passes, and what it gets back
+//	agent.go                start, the main loop, reload at SIGHUP, metrics and stop
+//	leave.go                leaving the ring on request or at SIGTERM
+//	http.go                 the HTTP servers: timeouts, TLS and shutdown
+//	connlimit.go            their limit on connections, and who is evicted
+//	public.go               the application's own routes
+//	tokens.go               the token file and the cluster's keys
+//	systemd.go              readiness and watchdog pings
+//
+// Run handles SIGINT, SIGTERM and SIGHUP for the process, and sets the global sink of Raft's metrics.
+package agent
