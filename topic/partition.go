@@ -20,35 +20,37 @@ import (
 // state is the actor state of a topic's key, which is a partition or a segment. A segment has only
 // Batches. Encoded events may have fields that readers must not see, so listings omit them.
 type state struct {
-	Head        head
-	Segments    actor.List[segment] // the number of an element is part of the segment's key
-	Tail        actor.List[batch]   `json:"-"` // the events after those of the segments
-	Subscribers actor.Map[string, subscription]
+	Head head `page:"Head"`
+	// The number of an element of Segments is part of the segment's key.
+	Segments    actor.List[segment]             `page:"Segments"`
+	Tail        actor.List[batch]               `json:"-" page:"Tail"` // the events after those of the segments
+	Subscribers actor.Map[string, subscription] `page:"Subscribers"`
 
-	Batches []byte `json:"-"` // an encoded []batch
+	Batches []byte `json:"-" page:"Batches"` // an encoded []batch
 }
 
 // head holds a partition's offsets, sizes and maintenance times. They share one page, because most
 // writes change them.
 type head struct {
-	Partitions  int    // Options.Partitions of the program that has created the partition
-	First, Next uint64 // see PartitionInfo
-	Bytes       int64
-	TailBytes   int
-	SealTag     string // of the message in flight that stores a segment, or ""
-	SealCount   int    // number of batches in that message
-	SealedAt    int64  // when it was sent, in Unix nanoseconds
-	TailTime    int64  // of the first batch in the tail
-	RemindAt    int64  // 0 if there is no reminder
+	Partitions int    `json:"Partitions"` // Options.Partitions of the program that has created the partition
+	First      uint64 `json:"First"`      // see PartitionInfo
+	Next       uint64 `json:"Next"`
+	Bytes      int64  `json:"Bytes"`
+	TailBytes  int    `json:"TailBytes"`
+	SealTag    string `json:"SealTag"`   // of the message in flight that stores a segment, or ""
+	SealCount  int    `json:"SealCount"` // number of batches in that message
+	SealedAt   int64  `json:"SealedAt"`  // when it was sent, in Unix nanoseconds
+	TailTime   int64  `json:"TailTime"`  // of the first batch in the tail
+	RemindAt   int64  `json:"RemindAt"`  // 0 if there is no reminder
 }
 
 // batch is a group of events that were published to a partition together, and have consecutive
 // offsets.
 type batch struct {
-	Offset  uint64 // of the first record
-	Count   int
-	Time    int64  // in Unix nanoseconds
-	Records []byte // an encoded []Record[T], as it was sent
+	Offset  uint64 `json:"Offset"` // of the first record
+	Count   int    `json:"Count"`
+	Time    int64  `json:"Time"`    // in Unix nanoseconds
+	Records []byte `json:"Records"` // an encoded []Record[T], as it was sent
 }
 
 func (b *batch) end() uint64 { return b.Offset + uint64(b.Count) }
@@ -59,9 +61,9 @@ func (b *batch) size() int { return len(b.Records) + 96 }
 // segment is a partition's index entry for one of its segments: the offset at which it ends, its
 // last time and its size.
 type segment struct {
-	End   uint64
-	Time  int64 // of the last batch
-	Bytes int
+	End   uint64 `json:"End"`
+	Time  int64  `json:"Time"` // of the last batch
+	Bytes int    `json:"Bytes"`
 }
 
 const (

@@ -185,13 +185,16 @@ func (d *definition) Unsubscribe(ctx context.Context, a actor.Asker, s Subscribe
 // delivery and retries.
 type subscription struct {
 	Subscriber
-	Offset      uint64
-	Count       uint64 // maximum number of events in the next delivery; 1 after a failure, to find the event that fails
-	SuspectsEnd uint64 // an event before this offset has killed a process, so Count stays 1 until then
-	Token       uint64 // of the delivery or the retry in flight; 0 if the subscriber waits for events
-	IsPaused    bool   // a retry is in flight
-	Failures    int    // number of failed deliveries of the event at Offset alone
-	Error       string
+	Offset uint64 `json:"Offset"`
+	// Count limits the events in the next delivery. It is 1 after a failure, to find the event that fails.
+	Count uint64 `json:"Count"`
+	// An event before SuspectsEnd has killed a process, so Count stays 1 until then.
+	SuspectsEnd uint64 `json:"SuspectsEnd"`
+	// Token is that of the delivery or the retry in flight; 0 if the subscriber waits for events.
+	Token    uint64 `json:"Token"`
+	IsPaused bool   `json:"IsPaused"` // a retry is in flight
+	Failures int    `json:"Failures"` // number of failed deliveries of the event at Offset alone
+	Error    string `json:"Error"`
 }
 
 // name returns the key of a subscription in state.Subscribers.

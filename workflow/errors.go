@@ -62,9 +62,9 @@ func (e *Error) Unwrap() error { return e.cause }
 
 // result is the stored outcome of a step or of a workflow function.
 type result struct {
-	Value string `json:",omitempty"` // encoded; a string, so that a state is compared without encoding it
-	Error string `json:",omitempty"` // after a success: why the value is lost
-	Code  uint16 `json:",omitempty"` // as protocol.Result.AppCode; 0 means success
+	Value string `json:"Value,omitempty"` // encoded; a string, so that a state is compared without encoding it
+	Error string `json:"Error,omitempty"` // after a success: why the value is lost
+	Code  uint16 `json:"Code,omitempty"`  // as protocol.Result.AppCode; 0 means success
 }
 
 func (r result) size() int { return len(r.Value) + len(r.Error) }

@@ -18,16 +18,16 @@ import (
 type storedSignal struct {
 	// ID is random, and is part of the receipt. So a receipt cannot be guessed, and matches no other
 	// signal after a restore.
-	ID    uint64
-	Value string // encoded
+	ID    uint64 `json:"ID"`
+	Value string `json:"Value"` // encoded
 }
 
 // answer records that the run has taken a signal. For an update, it also holds the answer.
 type answer struct {
-	ID       uint64 // of the signal
-	Value    string `json:",omitempty"` // encoded
-	Number   uint64 `json:",omitempty"` // see header.Sequence; 0 until the function has answered
-	IsClosed bool   `json:",omitempty"` // the run has continued as new since
+	ID       uint64 `json:"ID"`                 // of the signal
+	Value    string `json:"Value,omitempty"`    // encoded
+	Number   uint64 `json:"Number,omitempty"`   // see header.Sequence; 0 until the function has answered
+	IsClosed bool   `json:"IsClosed,omitempty"` // the run has continued as new since
 }
 
 // ContinueAsNew keeps the newest answers within these limits, so that senders can still fetch them.

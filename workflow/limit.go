@@ -38,9 +38,9 @@ type Usage struct {
 // that wait for one. A canceled request stays queued. Its run releases the slot when it is
 // granted.
 type semaphore struct {
-	Holders    actor.Map[string, sender] // by the ID in the tag
-	Waiters    actor.List[sender]
-	IsChecking bool
+	Holders    actor.Map[string, sender] `page:"Holders"` // by the ID in the tag
+	Waiters    actor.List[sender]        `page:"Waiters"`
+	IsChecking bool                      `page:"IsChecking"`
 }
 
 const (

@@ -48,20 +48,23 @@ const (
 // state is the state of a run. Times are Unix times in nanoseconds, on the clock of the run's owner.
 // Encoded values may have fields that readers must not see, so watches and listings omit them.
 type state struct {
-	Run    header
-	Origin origin `json:"-"`
+	Run    header `page:"Run"`
+	Origin origin `json:"-" page:"Origin"`
 	Input  string `json:"-" page:"@hidden:input"`  // encoded
 	Result result `json:"-" page:"@hidden:result"` // valid if Run.HasOutcome
 
 	FirstInput string `json:"-" page:"@hidden:first-input"` // set when Input is replaced
 	Metadata   string `json:"-" page:"@hidden:metadata"`    // of the call that has started the run
 
-	Steps   actor.Map[string, step]         `json:"-" page:"@hidden:steps"`   // by name; only putStep and deleteStep change it
+	// By name; only putStep and deleteStep change it.
+	Steps   actor.Map[string, step]         `json:"-" page:"@hidden:steps"`
 	Signals actor.Map[string, storedSignal] `json:"-" page:"@hidden:signals"` // not taken yet; see signalKey
-	Answers actor.Map[uint64, answer]       `json:"-" page:"@hidden:answers"` // for the signals that were taken, by their numbers
+	// For the signals that were taken, by their numbers.
+	Answers actor.Map[uint64, answer] `json:"-" page:"@hidden:answers"`
 
-	Compensations actor.Map[uint64, string] // the names of those that are left, by step.Number
-	Parents       actor.Map[string, sender] // the runs that wait for this one, by the ID in their tags
+	Compensations actor.Map[uint64, string] `page:"Compensations"` // the names of those that are left, by step.Number
+	// The runs that wait for this one, by the ID in their tags.
+	Parents actor.Map[string, sender] `page:"Parents"`
 
 	// isWoken is set when a turn makes the run Running. An execution that finds the run Running
 	// without it follows a crash or a move.
@@ -72,52 +75,55 @@ type state struct {
 type header struct {
 	// Status is "" if the key does not exist. It is never Compensating: such a run is Running or
 	// Waiting, with an error as its outcome.
-	Status         Status
-	Nonce          uint64 // random; it changes with ContinueAsNew
-	Version        int    `json:",omitempty"`
-	Started, Ended int64  `json:",omitempty"`
+	Status  Status `json:"Status"`
+	Nonce   uint64 `json:"Nonce"` // random; it changes with ContinueAsNew
+	Version int    `json:"Version,omitempty"`
+	Started int64  `json:"Started,omitempty"`
+	Ended   int64  `json:"Ended,omitempty"`
 
 	// Sequence is the last number that was given to a signal, a tag, or the beginning or end of a
 	// step. Unlike times, these numbers order all events of the run.
-	Sequence     uint64 `json:",omitempty"`
-	OpenSteps    int    `json:",omitempty"` // those that are Running or Waiting
-	RunningSteps int    `json:",omitempty"`
-	SkippedSteps int    `json:",omitempty"`
+	Sequence     uint64 `json:"Sequence,omitempty"`
+	OpenSteps    int    `json:"OpenSteps,omitempty"` // those that are Running or Waiting
+	RunningSteps int    `json:"RunningSteps,omitempty"`
+	SkippedSteps int    `json:"SkippedSteps,omitempty"`
 
 	// See capacity.go.
-	HistoryBytes  int  `json:",omitempty"` // of Steps, Compensations and Answers
-	ClosedBytes   int  `json:",omitempty"` // of the Answers from before ContinueAsNew
-	InboxBytes    int  `json:",omitempty"` // of Signals and Parents
-	ReservedBytes int  `json:",omitempty"` // for the results that compensations need
-	IsFull        bool `json:",omitempty"` // a step waits for room
+	HistoryBytes  int  `json:"HistoryBytes,omitempty"`  // of Steps, Compensations and Answers
+	ClosedBytes   int  `json:"ClosedBytes,omitempty"`   // of the Answers from before ContinueAsNew
+	InboxBytes    int  `json:"InboxBytes,omitempty"`    // of Signals and Parents
+	ReservedBytes int  `json:"ReservedBytes,omitempty"` // for the results that compensations need
+	IsFull        bool `json:"IsFull,omitempty"`        // a step waits for room
 
-	CancelCode     uint16 `json:",omitempty"` // codeCanceled or codeDeadline; 0 unless the run is canceled
-	HasOutcome     bool   `json:",omitempty"` // the function is not called again, but steps may be open
-	ContinuesAsNew bool   `json:",omitempty"` // state.Result is the next input
+	// CodeCanceled or codeDeadline; 0 unless the run is canceled.
+	CancelCode     uint16 `json:"CancelCode,omitempty"`
+	HasOutcome     bool   `json:"HasOutcome,omitempty"`     // the function is not called again, but steps may be open
+	ContinuesAsNew bool   `json:"ContinuesAsNew,omitempty"` // state.Result is the next input
 
 	// Passed is above the EndNumber of each step after which the function has begun all steps that it
 	// asked for. A step that a replay meets there and that is not in the history comes from a new program.
-	Passed uint64 `json:",omitempty"`
+	Passed uint64 `json:"Passed,omitempty"`
 
 	// Once Pivot is set, a cancellation sets LateCancelCode in place of CancelCode.
-	Pivot          string `json:",omitempty"` // the name of the first step with that option that has begun
-	LateCancelCode uint16 `json:",omitempty"` // it only keeps the run from continuing as new
+	// The name of the first step with that option that has begun.
+	Pivot          string `json:"Pivot,omitempty"`
+	LateCancelCode uint16 `json:"LateCancelCode,omitempty"` // it only keeps the run from continuing as new
 
-	PauseReason string `json:",omitempty"`
-	Pauses      int    `json:",omitempty"` // since a step has last succeeded
+	PauseReason string `json:"PauseReason,omitempty"`
+	Pauses      int    `json:"Pauses,omitempty"` // since a step has last succeeded
 	// Restarts lists the processes that have restarted the run since an attempt or a step has last
 	// ended, each followed by a blank.
-	Restarts    string `json:",omitempty"`
-	LastRestart int64  `json:",omitempty"`
+	Restarts    string `json:"Restarts,omitempty"`
+	LastRestart int64  `json:"LastRestart,omitempty"`
 }
 
 // origin records how a run was started. ContinueAsNew keeps it.
 type origin struct {
-	Deadline int64 `json:",omitempty"`
+	Deadline int64 `json:"Deadline,omitempty"`
 
-	InputDigests string `json:",omitempty"` // of each encoding of the input that a parent has sent
-	IsChild      bool   `json:",omitempty"` // only parents have started it
-	Starter      string `json:",omitempty"` // the tag of the parent's step that has started it
+	InputDigests string `json:"InputDigests,omitempty"` // of each encoding of the input that a parent has sent
+	IsChild      bool   `json:"IsChild,omitempty"`      // only parents have started it
+	Starter      string `json:"Starter,omitempty"`      // the tag of the parent's step that has started it
 }
 
 // hasWork reports whether the run needs an execution.
@@ -207,7 +213,11 @@ func (s *state) openSteps(yield func(name string, x step) bool) {
 
 // sender is the return address of a step in another run that waits for an answer: the outcome of a
 // child run, or a slot of a Limit.
-type sender struct{ Type, Key, Tag string }
+type sender struct {
+	Type string `json:"Type"`
+	Key  string `json:"Key"`
+	Tag  string `json:"Tag"`
+}
 
 func senderOf(m *messages.Message) sender { return sender{m.Origin.Type, m.Origin.Name, m.Tag} }
 
@@ -217,36 +227,40 @@ func (s sender) key() protocol.Key { return protocol.Key{Type: s.Type, Name: s.K
 
 // step is the stored record of one step in a run's history: its kind, its progress and its result.
 type step struct {
-	Kind           Kind
-	Status         Status
-	Number         uint64 // of its beginning; see header.Sequence
-	EndNumber      uint64 `json:",omitempty"` // of its end
-	Started, Ended int64  `json:",omitempty"`
-	Due            int64  `json:",omitempty"` // when its reminder fires, or 0
-	Result         result // while a Step waits for a retry, it has the last error
+	Kind      Kind   `json:"Kind"`
+	Status    Status `json:"Status"`
+	Number    uint64 `json:"Number"`              // of its beginning; see header.Sequence
+	EndNumber uint64 `json:"EndNumber,omitempty"` // of its end
+	Started   int64  `json:"Started,omitempty"`
+	Ended     int64  `json:"Ended,omitempty"`
+	Due       int64  `json:"Due,omitempty"` // when its reminder fires, or 0
+	Result    result `json:"Result"`        // while a Step waits for a retry, it has the last error
 
-	Attempts, Failures int `json:",omitempty"` // of a Step: those begun, and those that have failed
+	Attempts int `json:"Attempts,omitempty"` // of a Step: those begun, and those that have failed
+	Failures int `json:"Failures,omitempty"`
 
 	// These belong to an Await or a First.
-	Signals      string `json:",omitempty"` // the names that it waits for, separated by blanks
-	Case         string `json:",omitempty"` // what has ended it: a signal's name, timerCase or a futureCase
-	DueNumber    uint64 `json:",omitempty"` // of its timeout, until a replay has compared the cases
-	SignalNumber uint64 `json:",omitempty"`
+	Signals      string `json:"Signals,omitempty"`   // the names that it waits for, separated by blanks
+	Case         string `json:"Case,omitempty"`      // what has ended it: a signal's name, timerCase or a futureCase
+	DueNumber    uint64 `json:"DueNumber,omitempty"` // of its timeout, until a replay has compared the cases
+	SignalNumber uint64 `json:"SignalNumber,omitempty"`
 
 	// Type, Key and Method are the receiver of a Call or a Child. In a Step, Type is its Limit, and
 	// Method is its UndoFunc if it is a compensation.
-	Type, Key, Method string `json:",omitempty"`
-	Body              string `json:",omitempty"` // stored only for a compensation
-	InputDigest       string `json:",omitempty"` // of a Child that is open
-	Checksums         string `json:",omitempty"` // of the message, except in a compensation
+	Type        string `json:"Type,omitempty"`
+	Key         string `json:"Key,omitempty"`
+	Method      string `json:"Method,omitempty"`
+	Body        string `json:"Body,omitempty"`        // stored only for a compensation
+	InputDigest string `json:"InputDigest,omitempty"` // of a Child that is open
+	Checksums   string `json:"Checksums,omitempty"`   // of the message, except in a compensation
 	// Tag identifies the request whose answer the step waits for, or the slot of a Limit that it holds.
-	Tag string `json:",omitempty"`
+	Tag string `json:"Tag,omitempty"`
 
-	HasSlot     bool `json:",omitempty"`
-	IsCanceled  bool `json:",omitempty"` // it was told to stop, and its outcome is not known yet
-	IsHidden    bool `json:",omitempty"` // Describe must not show its result
-	HasUndo     bool `json:",omitempty"`
-	SendsResult bool `json:",omitempty"` // its result is the message of its compensation
+	HasSlot     bool `json:"HasSlot,omitempty"`
+	IsCanceled  bool `json:"IsCanceled,omitempty"` // it was told to stop, and its outcome is not known yet
+	IsHidden    bool `json:"IsHidden,omitempty"`   // Describe must not show its result
+	HasUndo     bool `json:"HasUndo,omitempty"`
+	SendsResult bool `json:"SendsResult,omitempty"` // its result is the message of its compensation
 }
 
 func (s *step) isOpen() bool { return s.Status == Running || s.Status == Waiting }

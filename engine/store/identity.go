@@ -20,7 +20,8 @@ const format = 8
 
 // Owner is the member that a store belongs to.
 type Owner struct {
-	ClusterName, Member string
+	ClusterName string `json:"ClusterName"`
+	Member      string `json:"Member"`
 }
 
 func (o Owner) String() string {
@@ -29,21 +30,21 @@ func (o Owner) String() string {
 
 // Identity identifies a store, and the current start of its member.
 type Identity struct {
-	Format int
-	Owner  Owner
+	Format int   `json:"Format"`
+	Owner  Owner `json:"Owner"`
 	// ClusterID is the cluster that was passed to Bind, or "".
-	ClusterID string
+	ClusterID string `json:"ClusterID"`
 	// Incarnation stays the same until the store is wiped.
-	Incarnation uint64
+	Incarnation uint64 `json:"Incarnation"`
 	// Boot is one higher at each open, durably, so that no epoch is ever used twice.
-	Boot uint64
+	Boot uint64 `json:"Boot"`
 	// Starts has a random number for each start, beginning with the one that the saved placement
 	// lists. The last number is that of this start. See NextStarts.
-	Starts []uint64
+	Starts []uint64 `json:"Starts"`
 	// Retired is the reason that was passed to Retire, or "".
-	Retired Retirement `json:",omitempty"`
+	Retired Retirement `json:"Retired,omitempty"`
 	// IsLost is set by MarkLost.
-	IsLost bool `json:",omitempty"`
+	IsLost bool `json:"IsLost,omitempty"`
 }
 
 // Retirement is the reason why a cluster will never accept a store again.

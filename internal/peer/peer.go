@@ -76,6 +76,7 @@ func (r Request[Q, A]) Handle(m *Mux, f func(context.Context, Q) (A, error)) {
 	}
 	m.routes[r.Kind] = &route{
 		name: r.Name, from: r.From, isRateLimited: r.IsRateLimited,
+		queryType: reflect.TypeFor[Q](), answerType: reflect.TypeFor[A](),
 		isAbout: func(payload []byte, member string) bool {
 			var q Q
 			return msgpack.Unmarshal(payload, &q) == nil && any(q).(interface{ Subject() string }).Subject() == member
@@ -102,12 +103,26 @@ type route struct {
 	name          string
 	from          Role
 	isRateLimited bool
+	queryType     reflect.Type
+	answerType    reflect.Type
 	isAbout       func(payload []byte, member string) bool
 	answer        func(ctx context.Context, payload []byte) ([]byte, error)
 }
 
 // Handles reports whether m has a handler for a kind.
 func (m *Mux) Handles(kind uint8) bool { return m.routes[kind] != nil }
+
+// Types returns the types of all queries and answers, under names such as "0x40.query". Tests pin their fields.
+func (m *Mux) Types() map[string]reflect.Type {
+	types := map[string]reflect.Type{}
+	for kind, r := range m.routes {
+		if r != nil {
+			types[fmt.Sprintf("%#x.query", kind)] = r.queryType
+			types[fmt.Sprintf("%#x.answer", kind)] = r.answerType
+		}
+	}
+	return types
+}
 
 // IsRateLimited returns the field of that name of a request.
 func (m *Mux) IsRateLimited(kind uint8) bool { return m.Handles(kind) && m.routes[kind].isRateLimited }

@@ -1,0 +1,22 @@
+package topic
+
+import (
+	"reflect"
+	"testing"
+
+	"chainmail/internal/test/formats"
+)
+
+func TestStoredAndSentFieldsAreListed(t *testing.T) {
+	formats.Check(t, map[string]reflect.Type{
+		"partition":    reflect.TypeFor[state](),
+		"segment":      reflect.TypeFor[segment](),
+		"batch":        reflect.TypeFor[batch](),
+		"subscription": reflect.TypeFor[subscription](),
+		"change":       reflect.TypeFor[Record[rawChange]](),
+		"read":         reflect.TypeFor[readRequest](),
+		"chunk":        reflect.TypeFor[chunk](),
+		"subscribe":    reflect.TypeFor[subscribeRequest](),
+		"description":  reflect.TypeFor[PartitionInfo](),
+	})
+}
