@@ -84,7 +84,8 @@ type RecoveryPlan struct {
 }
 
 // Recovery records that an operator has recovered from the loss of a majority of the voters, by
-// starting a new Raft log from the surviving members.
+// starting a new Raft log from the surviving members. Forgot, the type Gap and the methods belong
+// to the membership protocol. They are not promised, and may change with every version.
 type Recovery struct {
 	Version uint64   `json:"version"`          // the first placement version of the new log
 	Lost    []string `json:"lost"`             // voters of the old log that the new one leaves out

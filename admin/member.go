@@ -7,7 +7,8 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// Member is the placement's record of one member.
+// Member is the placement's record of one member. Start, Nonce, Marked and Types belong to the
+// membership protocol. They are not promised, and may change with every version.
 type Member struct {
 	ID string `json:"id"`
 	// Incarnation is 0 if the member has not registered yet, or if its copies were declared lost
@@ -52,8 +53,10 @@ type Member struct {
 	// have all.
 	Types uint64 `json:"types,omitempty"`
 	// Program is the version of the member's binary. It is informational only.
-	Program  string   `json:"program,omitempty"`
-	Supports Versions `json:"supports,omitzero"` // cluster versions that its binary supports
+	Program string `json:"program,omitempty"`
+	// Supports has the cluster versions that its binary supports. It is zero if a recovery has lost
+	// the member's registration, until its next start.
+	Supports Versions `json:"supports,omitzero"`
 }
 
 // StateText returns the member's state and cause, as in "active" or "leaving (down)".
@@ -151,23 +154,21 @@ func (p Phase) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 // UnmarshalText parses the name of a phase.
 func (p *Phase) UnmarshalText(b []byte) error { return phaseNames.Parse(b, (*uint8)(p)) }
 
-// Versions is the inclusive range of cluster versions that a binary supports. The zero value
-// stands for a binary that does not report a range, and supports only version 1.
+// Versions is the inclusive range of cluster versions that a binary supports.
 type Versions struct {
 	Oldest int `json:"oldest"`
 	Newest int `json:"newest"`
 }
 
 // Has reports whether cluster version n is in the range.
-func (v Versions) Has(n int) bool { return n >= v.Oldest && n <= max(v.Newest, 1) }
+func (v Versions) Has(n int) bool { return n >= v.Oldest && n <= v.Newest }
 
 // String returns the versions in the form "version 1" or "versions 1 to 3".
 func (v Versions) String() string {
-	first, last := max(v.Oldest, 1), max(v.Newest, 1)
-	if first == last {
-		return fmt.Sprintf("version %d", last)
+	if v.Oldest == v.Newest {
+		return fmt.Sprintf("version %d", v.Newest)
 	}
-	return fmt.Sprintf("versions %d to %d", first, last)
+	return fmt.Sprintf("versions %d to %d", v.Oldest, v.Newest)
 }
 
 // Check is the result of one readiness check of a member.

@@ -78,8 +78,8 @@ type Placement struct {
 	Lost      []Loss          `json:"lost,omitempty"`     // copies that were declared lost, newest last
 	Pins      []Pin           `json:"pins,omitempty"`
 	Recovered *Recovery       `json:"recovered,omitempty"` // the last recovery; nil if there was none
-	// ClusterVersion decides which commands and fields may appear in the Raft log. 0 means 1, and
-	// occurs in state written by older binaries. See package upgrade.
+	// ClusterVersion decides which commands and fields may appear in the Raft log. The first
+	// entry sets it. See package upgrade.
 	ClusterVersion int      `json:"cluster_version,omitempty"`
 	Delivery       Delivery `json:"delivery,omitzero"`
 	// Schemas maps an actor type to the schema version that members may write. Types at version 0

@@ -6,6 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/ring"
 )
@@ -52,5 +53,28 @@ func TestRecoverKeepsClusterVersion(t *testing.T) {
 	next := membership.Recover(membership.FromView(old, seen.View()), membership.Recovery{})
 	if next.Cluster() != 2 || next.Limits != seen.Limits {
 		t.Errorf("the new log has cluster version %d and the limits %+v", next.Cluster(), next.Limits)
+	}
+}
+
+// Only an engine has seen a member register, so the new log does not know which cluster versions
+// its binary supports. The member stays, and no upgrade is finalized until it has registered again.
+func TestRecoverAssumesCurrentVersionOfUnknownMember(t *testing.T) {
+	for version := 1; version <= 2; version++ {
+		a := membership.Member{ID: "a", Supports: admin.Versions{Oldest: 1, Newest: version + 1}}
+		old := membership.Placement{ClusterID: "c", Revision: 7, ClusterVersion: version, Members: []membership.Member{a}}
+		seen := old
+		seen.Revision = 9
+		seen.Members = []membership.Member{a, {ID: "b", Supports: a.Supports}}
+		next := membership.Recover(membership.FromView(old, seen.View()), membership.Recovery{})
+
+		b, _ := next.Member("b")
+		if r := next.Unsupported(b); r.Code != membership.CodeOK {
+			t.Errorf("at version %d, got the refusal %q, want none", version, r.Text)
+		}
+		status := next.Upgrade()
+		want := admin.Versions{Oldest: version, Newest: version}
+		if got := status.Members[1].Supports; got != want || len(status.Prevents) != 1 {
+			t.Errorf("got %s and the obstacles %q, want %s and one obstacle", got, status.Prevents, want)
+		}
 	}
 }

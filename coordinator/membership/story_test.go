@@ -143,7 +143,10 @@ func (s *story) command() (c membership.Command, known bool) {
 			Address: id + ":8621", Zone: s.text("zone"), Weight: int(s.number("weight", 1))}
 		s.d.MaybeScanArgs(s.t, "addr", &m.Address)
 		m.Start, m.Program = s.number("start", 0), s.text("program")
-		m.Supports.Oldest, m.Supports.Newest = int(s.number("oldest", 0)), int(s.number("newest", 0))
+		if s.d.HasArg("newest") {
+			m.Supports.Oldest = int(s.number("oldest", 1))
+			m.Supports.Newest = int(s.number("newest", 1))
+		}
 		m.Nonce = s.number("nonce", 0)
 		m.Durable = s.d.HasArg("durable")
 		m.NonVoter = s.d.HasArg("non-voter")

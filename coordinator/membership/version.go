@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -55,9 +56,15 @@ func minVersion(v reflect.Value) int {
 	return n
 }
 
-// Cluster returns the cluster version, which decides what commands may appear in the Raft log. It
-// is at least 1.
+// Cluster returns the cluster version, which decides what commands may appear in the Raft log. A
+// cluster that is not formed yet has version 1, which allows the entry that forms it.
 func (p *Placement) Cluster() int { return max(p.ClusterVersion, 1) }
+
+// supportedBy returns the cluster versions that the binary of m supports. A recovery may have lost
+// them. Only the current version is certain then, because the cluster had admitted m.
+func (p *Placement) supportedBy(m Member) admin.Versions {
+	return cmp.Or(m.Supports, admin.Versions{Oldest: p.Cluster(), Newest: p.Cluster()})
+}
 
 // newestVersion returns the highest cluster version that a listed member supports.
 func (p *Placement) newestVersion() int {
@@ -72,7 +79,7 @@ func (p *Placement) newestVersion() int {
 func (p *Placement) commonVersion() int {
 	n := p.newestVersion()
 	for _, m := range p.Members {
-		n = min(n, max(m.Supports.Newest, 1))
+		n = min(n, p.supportedBy(m).Newest)
 	}
 	return n
 }
@@ -82,7 +89,7 @@ func (p *Placement) commonVersion() int {
 func (p *Placement) whyUnsupported(version int) []string {
 	out := []string{}
 	for _, m := range p.Members {
-		if !m.Supports.Has(version) {
+		if !p.supportedBy(m).Has(version) {
 			out = append(out, p.unsupportedText(m, version))
 		}
 	}
@@ -117,7 +124,7 @@ func (p *Placement) Upgrade() UpgradeStatus {
 	u := UpgradeStatus{Version: p.Cluster(), Newest: n, Prevents: p.whyUnsupported(n),
 		Members: []Program{}, Rollouts: p.Rollouts()}
 	for _, m := range p.Members {
-		u.Members = append(u.Members, Program{m.ID, m.Program, m.Supports, m.Down})
+		u.Members = append(u.Members, Program{m.ID, m.Program, p.supportedBy(m), m.Down})
 	}
 	return u
 }
@@ -126,8 +133,8 @@ func (p *Placement) Upgrade() UpgradeStatus {
 // version.
 func (p *Placement) unsupportedText(m Member, version int) string {
 	s := fmt.Sprintf("member %s has a program%s that supports %s of the cluster, not %d: start it with ",
-		m.ID, program(m), m.Supports, version)
-	supportsIt := func(o Member) bool { return o.ID != m.ID && o.Supports.Has(version) }
+		m.ID, program(m), p.supportedBy(m), version)
+	supportsIt := func(o Member) bool { return o.ID != m.ID && p.supportedBy(o).Has(version) }
 	if i := slices.IndexFunc(p.Members, supportsIt); i >= 0 {
 		return s + "the program that member " + p.Members[i].ID + " has" + program(p.Members[i])
 	}
@@ -144,7 +151,7 @@ func program(m Member) string {
 // Unsupported returns a Result with CodeVersion if a member's binary does not support the cluster
 // version, and CodeOK otherwise.
 func (p *Placement) Unsupported(m Member) Result {
-	if v := p.Cluster(); p.ClusterID != "" && !m.Supports.Has(v) {
+	if v := p.Cluster(); p.ClusterID != "" && !p.supportedBy(m).Has(v) {
 		return Result{Code: CodeVersion, Version: p.Version, Text: p.unsupportedText(m, v)}
 	}
 	return Result{}
