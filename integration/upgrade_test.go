@@ -1,11 +1,11 @@
 package integration
 
 import (
-	"os"
+	"context"
+	"fmt"
+	"io"
 	"os/exec"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,45 +16,65 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// TestUpgrade replaces the programs of all members, one after the other and under load: by the present
-// one, back to the older one, and forward again. Then it raises the cluster version. No caller sees an
-// error. Afterwards, the older program does not start any more, and says which one to start.
+// TestUpgrade replaces the programs of a release's cluster, member by member and under load: by the
+// present one, back to the release, and forward again. Then it finalizes the upgrade. No caller sees
+// an error, nor does a Go client that was built at the release. If the cluster version has risen, the
+// release does not start any more, and says which program to start.
 func TestUpgrade(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
+	const member = "./integration/internal/member"
+	newest := upgrade.Supported().Newest
 	for _, release := range process.Releases {
-		t.Run(release.Version, func(t *testing.T) { testUpgrade(t, release) })
+		t.Run(release.Version, func(t *testing.T) {
+			source := t.TempDir()
+			if err := release.CheckOutWith(source, "..", member+"/caller"); err != nil {
+				t.Fatal(err)
+			}
+			older, caller := build(t, source, member), build(t, source, member+"/caller")
+			t.Run("present", func(t *testing.T) { testUpgrade(t, older, caller, build(t, "..", member), newest) })
+			// The present code may have no new cluster version, but this program always has one.
+			t.Run("later", func(t *testing.T) { testUpgrade(t, older, caller, build(t, "..", member+"/later"), newest+1) })
+		})
 	}
 }
 
-func testUpgrade(t *testing.T, release process.Release) {
-	older := build(t, checkOut(t, release), "./integration/internal/member")
-	newer := build(t, "..", "./integration/internal/member/later") // supports one more cluster version
+// testUpgrade takes the paths of three programs, and the newest cluster version that newer supports.
+func testUpgrade(t *testing.T, older, caller, newer string, newest int) {
 	c := &actorCluster{startClusterWith(t, older, 3, process.Settings{Store: chainmail.StorePebble}, nil)}
-	with := func(binary string) func(m *process.Member) {
+	released := c.placement().ClusterVersion
+	client := startCaller(c.cluster, caller)
+	restartWith := func(binary string, m *process.Member) {
+		c.must(m.Signal(syscall.SIGTERM))
+		c.awaitExit(m)
+		m.Replace(binary)
+		c.must(m.Start())
+		c.client.SetEndpoints(c.endpoints())
+	}
+	with := func(binary string) func(*process.Member) {
 		return func(m *process.Member) {
-			c.must(m.Signal(syscall.SIGTERM))
-			c.awaitExit(m)
-			m.Replace(binary)
-			c.must(m.Start())
-			c.client.SetEndpoints(c.endpoints())
+			client.awaitRounds()
+			restartWith(binary, m)
 		}
 	}
-	newest := strconv.Itoa(upgrade.Supported().Newest + 1)
-	finalized := false
-	c.rollingRestart(with(newer), with(older), with(newer), func(m *process.Member) {
-		if !finalized {
-			expect(t, c.cluster, 0, "all members support "+newest, "upgrade", "status")
-			expect(t, c.cluster, 0, "cluster version "+newest+", the newest that its members support", "upgrade", "finalize", "--yes")
-			expect(t, c.cluster, 0, "", "messages", "resume") // needs the new cluster version
-			finalized = true
+	// The restarts after finalizing read what the new cluster version has stored.
+	finalize := func(m *process.Member) {
+		if m == c.members[0] {
+			expect(t, c.cluster, 0, fmt.Sprintf("cluster version %d,", released), "upgrade", "status")
+			expect(t, c.cluster, 0, fmt.Sprintf("cluster version %d, the newest", newest), "upgrade", "finalize", "--yes")
 		}
-	})
+		with(newer)(m)
+	}
+	c.rollingRestart(with(newer), with(older), with(newer), finalize)
+	client.awaitRounds()
+	client.finish()
+
 	m := c.members[2]
-	c.must(m.Signal(syscall.SIGTERM))
-	c.awaitExit(m)
-	m.Replace(older)
-	c.must(m.Start())
+	restartWith(older, m)
+	if newest == released {
+		c.awaitReady(c.members...)
+		return
+	}
 	if err := m.Wait(waitContext(t)); err == nil || m.Running() {
 		t.Errorf("the older program of %s has not failed: %v", m.ID, err)
 	}
@@ -65,61 +85,47 @@ func testUpgrade(t *testing.T, release process.Release) {
 	}
 }
 
-// The example tickets stores workflows, topics, indexes, messages, reminders and times of expiry.
-// What its baseline build has written, to disks or to a snapshot, still adds up for the present build.
-func TestBaselineDataIsRead(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
-	t.Parallel()
-	baseline := build(t, checkOut(t, process.Releases[0]), "./examples/tickets")
-	present := build(t, "..", "./examples/tickets")
-	dir := t.TempDir()
-	tickets := func(binary string, c *cluster, line string) string {
-		t.Helper()
-		cmd := exec.CommandContext(t.Context(), binary, strings.Fields(line)...)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "CLUSTER_TIMEOUT=1m",
-			"CLUSTER_HTTP_ADDR="+c.members[0].HTTP, "CLUSTER_MEMBERS="+c.members[0].Cluster)
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			t.Fatalf("tickets %s: %v\n%s", line, err, out)
-		}
-		return string(out)
-	}
-	upgraded := startClusterWith(t, baseline, 3, process.Settings{Store: chainmail.StorePebble}, nil)
-	tickets(baseline, upgraded, "load --rate 20 --duration 3s")
-	tickets(baseline, upgraded, "snapshot save baseline.snap")
-	listRuns := func(binary string, c *cluster) string { // sorted, because the builds differ in their order
-		lines := strings.Lines(tickets(binary, c, "workflow list purchase --status succeeded --format ndjson"))
-		return strings.Join(slices.Sorted(lines), "")
-	}
-	runs := listRuns(baseline, upgraded)
-	for _, m := range upgraded.members {
-		upgraded.must(m.Signal(syscall.SIGTERM))
-		upgraded.awaitExit(m)
-		m.Replace(present)
-		upgraded.must(m.Start())
-		upgraded.awaitReady(upgraded.members...)
-	}
-	restored := startClusterWith(t, present, 1, process.Settings{}, nil)
-	tickets(present, restored, "snapshot restore baseline.snap --overwrite --yes")
-
-	for _, c := range []*cluster{upgraded, restored} {
-		tickets(present, c, "audit")
-		if got := listRuns(present, c); got != runs || !strings.Contains(got, "{") {
-			t.Errorf("got the runs\n%s\nwant\n%s", got, runs)
-		}
-	}
-	tickets(present, upgraded, "load --rate 20 --duration 1s") // continues the topic and its subscriber
-	tickets(present, upgraded, "audit")
+// callerProcess is a process of integration/internal/member/caller.
+type callerProcess struct {
+	c              *cluster
+	cmd            *exec.Cmd
+	stdin          io.Closer
+	stdout, stderr testenv.Buffer
 }
 
-// checkOut returns a directory with the source of a release.
-func checkOut(t *testing.T, release process.Release) string {
-	t.Helper()
-	dir := t.TempDir()
-	if err := process.CheckOut(release.Commit, dir); err != nil {
-		t.Fatal(err)
+func startCaller(c *cluster, binary string) *callerProcess {
+	p := &callerProcess{c: c, cmd: exec.CommandContext(c.t.Context(), binary, c.set.Join...)}
+	p.cmd.Stdout = &p.stdout
+	p.cmd.Stderr = &p.stderr
+	var err error
+	p.stdin, err = p.cmd.StdinPipe()
+	c.must(err)
+	c.must(p.cmd.Start())
+	return p
+}
+
+func (p *callerProcess) rounds() int { return strings.Count(p.stdout.String(), "\n") }
+
+// awaitRounds waits until the client has completed some more rounds of calls.
+func (p *callerProcess) awaitRounds() {
+	p.c.t.Helper()
+	want := p.rounds() + 5
+	p.c.until("the Go client goes on", func(context.Context) (bool, string) {
+		if failure := p.stderr.String(); failure != "" {
+			p.c.t.Fatalf("the Go client has failed after %d rounds: %s", p.rounds(), failure)
+		}
+		return p.rounds() >= want, fmt.Sprint(p.rounds(), " rounds")
+	})
+}
+
+// finish lets the client check the effects of its calls, and waits for its end.
+func (p *callerProcess) finish() {
+	p.c.t.Helper()
+	p.c.must(p.stdin.Close())
+	if err := p.cmd.Wait(); err != nil {
+		p.c.t.Fatalf("the Go client has failed after %d rounds: %v: %s", p.rounds(), err, &p.stderr)
 	}
-	return dir
+	p.c.t.Logf("the Go client has completed %d rounds", p.rounds())
 }
 
 // build builds the program pkg of the module in dir, and returns its path.

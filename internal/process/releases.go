@@ -2,7 +2,9 @@ package process
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 )
 
 // Release is a released version of the project.
@@ -15,6 +17,18 @@ type Release struct {
 // Add a line for a new release. Never change or remove one: its users still have its data.
 var Releases = []Release{
 	{Version: "0.1.0", Commit: "174c94a2b4a4bb86c34075d36cb7f9c6d53c6c00"},
+}
+
+// CheckOutWith extracts the source of the release into dir, but takes the directory pkg from the
+// source tree at root. So a program that is newer than the release can be built with its code.
+func (r Release) CheckOutWith(dir, root, pkg string) error {
+	if err := CheckOut(r.Commit, dir); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(filepath.Join(dir, pkg)); err != nil {
+		return err
+	}
+	return os.CopyFS(filepath.Join(dir, pkg), os.DirFS(filepath.Join(root, pkg)))
 }
 
 // CheckOut extracts the source of a commit into dir: the given paths, or the whole tree if there
