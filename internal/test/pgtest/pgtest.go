@@ -1,5 +1,5 @@
 // Package pgtest runs a PostgreSQL server for a test: in a new directory, on a Unix socket. It
-// needs the binaries of PostgreSQL, so tests that use it belong to the nightly tier.
+// needs the binaries of PostgreSQL, so make test skips the tests that use it.
 package pgtest
 
 import (
@@ -41,10 +41,17 @@ const (
 	stopLimit  = 30 * time.Second
 )
 
-// Start starts a server that stops when the test ends.
+// Start starts a server that stops when the test ends. It skips the test except in the nightly tier.
 func Start(t testing.TB) *Server {
 	t.Helper()
 	testenv.SkipUnlessNightly(t)
+	return StartInGate(t)
+}
+
+// StartInGate is like Start, for a test that the gate runs too.
+func StartInGate(t testing.TB) *Server {
+	t.Helper()
+	testenv.SkipIfShort(t)
 	bin := binaries()
 	if bin == "" {
 		testenv.MissingProgram(t, "PostgreSQL")

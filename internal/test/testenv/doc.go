@@ -10,6 +10,7 @@
 //
 // The result of the first three tiers must not depend on luck or on the speed of the
 // machine. So their seeds are fixed (see [Seed]), they do not assert elapsed real time (see
-// [CheckRealTime]), and they need no program besides Go (see [Program]). The Makefile passes
-// the same seed to property tests, as RAPID_SEED.
+// [CheckRealTime]), and they need no program besides Go (see [Program]). As an exception, the gate
+// opens stored data in PostgreSQL. The Makefile passes the same seed to property tests, as
+// RAPID_SEED.
 package testenv
