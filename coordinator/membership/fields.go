@@ -8,15 +8,27 @@ import (
 
 // Field is one value in a state, a message or an answer, at any depth.
 type Field struct {
-	Of   string // OfState, or a text such as "the message of deposit"
+	Of   string // one of the identifiers below
 	Path string // of encoded names, such as "Items[].Price"; "" for the whole value
-	Kind string // such as "int64" or "struct"; no kind can be decoded as another
+	Kind string // one of the identifiers below, or a reflect.Kind; no kind can be decoded as another
 }
 
-// Values of Field.Of.
+// These identifiers are part of the format of the Raft log, and members of all versions compare
+// them. Their spelling never changes. To reword an error, change String or the error itself.
 const (
-	OfState = "the state" // a schema version lets only these fields change
-	OfCodec = "the codec" // its Kind is the name of the codec
+	OfState   = "the state"       // a schema version lets only these fields change
+	OfCodec   = "the codec"       // its Kind is the name of the codec
+	OfMessage = "the message of " // followed by the name of the method
+	OfAnswer  = "the answer of "  // likewise
+
+	KindStruct    = "struct"
+	KindList      = "list"
+	KindMap       = "map by " // followed by the kind of its keys
+	KindBytes     = "bytes"
+	KindTime      = "time"
+	KindOpaque    = "custom encoding"
+	KindContainer = "container (%s)"          // with the layout of its pages
+	KindGroup     = "struct with a container" // each of its fields has its own pages
 )
 
 // CompareFields orders fields by their place, and ignores their kind.

@@ -40,7 +40,8 @@ type anyContainer interface {
 	layout() string
 }
 
-// The results of anyContainer.layout. The first word of each is the kind of the container.
+// The results of anyContainer.layout. The first word of each is the kind of the container. They are
+// stored in the Raft log, as part of membership.KindContainer, so their spelling never changes.
 const (
 	blobLayout      = "blob"
 	listLayout      = "list"

@@ -34,3 +34,5 @@ func (h *Host) RunNow(e *protocol.Execute) *protocol.Executed {
 }
 
 var ParseClaim = parseClaim
+
+func (m *Method) MessageType() uint64 { return m.messageType }

@@ -21,7 +21,7 @@ type shape struct {
 	codec codec.Codec
 	of    string
 	// library is the package of a workflow or a topic, or "". Its types have no fields of the application,
-	// unless they are generic. The cluster version covers their changes.
+	// unless they are generic. The package lists their fields by cluster version; see package formats.
 	library string
 	fields  []membership.Field
 }
@@ -35,8 +35,8 @@ func (d *Type) storedFields() []membership.Field {
 		if m.IsGetter { // its answer changes with the schema version; see Method.do
 			continue
 		}
-		for what, t := range map[string]reflect.Type{"message": m.Message, "answer": m.Answer} {
-			s := shape{codec: d.Codec, of: "the " + what + " of " + m.Name, library: d.library()}
+		for of, t := range map[string]reflect.Type{membership.OfMessage: m.Message, membership.OfAnswer: m.Answer} {
+			s := shape{codec: d.Codec, of: of + m.Name, library: d.library()}
 			s.addEncoded("", t)
 			all = append(all, s.fields...)
 		}
@@ -52,7 +52,7 @@ func (d *Type) stateFields() []membership.Field {
 	}
 	s := shape{codec: d.Codec, of: membership.OfState}
 	for _, name := range d.groups {
-		s.add(name, "struct with a container")
+		s.add(name, membership.KindGroup)
 	}
 	for _, f := range d.plan {
 		t := d.State.FieldByIndex(f.index).Type
@@ -60,7 +60,7 @@ func (d *Type) stateFields() []membership.Field {
 			s.addEncoded(f.name, t)
 			continue
 		}
-		s.add(f.name, "container ("+reflect.New(t).Interface().(anyContainer).layout()+")")
+		s.add(f.name, fmt.Sprintf(membership.KindContainer, reflect.New(t).Interface().(anyContainer).layout()))
 		if f.elem != nil {
 			s.addEncoded(f.name+"[]", f.elem)
 		}
@@ -85,7 +85,7 @@ func (s *shape) add(path, kind string) {
 // Protobuf has its own for changes.
 func (s *shape) addEncoded(path string, t reflect.Type) {
 	if codec.Base(s.codec) == nil || codec.EncodesNatively(s.codec, t) {
-		s.add(path, "custom encoding")
+		s.add(path, membership.KindOpaque)
 		return
 	}
 	s.addValue(path, t, nil)
@@ -100,8 +100,8 @@ func (s *shape) addValue(path string, t reflect.Type, enclosing []reflect.Type) 
 	}
 	kind := kindOf(base, t)
 	s.add(path, kind)
-	// The cluster version covers the types of the library. Its generic types may contain those of the
-	// application, so they are still visited.
+	// The types of the library only grow, with the cluster version. Its generic types may contain those
+	// of the application, so they are still visited.
 	isOfLibrary := s.library != "" && t.PkgPath() == s.library && !strings.Contains(t.Name(), "[")
 	// The fields are stored in the placement, whose size the limit on the depth bounds.
 	if isOfLibrary || slices.Contains(enclosing, t) || countStructs(enclosing) >= maxShapeDepth {
@@ -109,7 +109,7 @@ func (s *shape) addValue(path string, t reflect.Type, enclosing []reflect.Type) 
 	}
 	enclosing = append(enclosing, t)
 	switch {
-	case kind == "struct":
+	case kind == membership.KindStruct:
 		fields, _ := codec.EncodedFields(base, t)
 		if path != "" {
 			path += "."
@@ -117,7 +117,7 @@ func (s *shape) addValue(path string, t reflect.Type, enclosing []reflect.Type) 
 		for name, field := range fields {
 			s.addValue(path+name, field, enclosing)
 		}
-	case kind == "list" || t.Kind() == reflect.Map && !codec.HasOwnEncoding(base, t):
+	case kind == membership.KindList || t.Kind() == reflect.Map && !codec.HasOwnEncoding(base, t):
 		s.addValue(path+"[]", t.Elem(), enclosing)
 	}
 }
@@ -127,15 +127,15 @@ func (s *shape) addValue(path string, t reflect.Type, enclosing []reflect.Type) 
 func kindOf(c codec.Codec, t reflect.Type) string {
 	switch kind := t.Kind(); {
 	case t == reflect.TypeFor[time.Time]():
-		return "time"
+		return membership.KindTime
 	case codec.HasOwnEncoding(c, t):
-		return "custom encoding"
+		return membership.KindOpaque
 	case kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8:
-		return "bytes"
+		return membership.KindBytes
 	case kind == reflect.Slice || kind == reflect.Array:
-		return "list"
+		return membership.KindList
 	case kind == reflect.Map:
-		return "map by " + kindOf(c, t.Key())
+		return membership.KindMap + kindOf(c, t.Key())
 	case kind == reflect.Int || kind == reflect.Uint:
 		return kind.String() + "64"
 	}
