@@ -12,10 +12,14 @@
 // may be found only when a record is read. The read then fails, and the member stops. No data is ever
 // discarded automatically.
 //
+// The exception is a start that migrates the records to a new format. It rewrites them in place, in
+// batches, and the next start continues after a crash. See migrate.go.
+//
 // # Records
 //
 //	key                                             value
 //	0 "identity"                                    JSON: format, owner, cluster, incarnation, starts
+//	0 "migration"                                   the next key that an unfinished migration converts
 //	0 "placement"                                   JSON
 //	0 "totals"                                      uptime and counts, in total, by type, and by type and protocol.IndexSet
 //	1 name                                          a mark of the core, as a copy without pages

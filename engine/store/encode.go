@@ -18,6 +18,7 @@ const (
 
 var (
 	identityKey  = []byte("\x00identity")
+	migrationKey = []byte("\x00migration")
 	placementKey = []byte("\x00placement")
 	totalsKey    = []byte("\x00totals")
 )

@@ -11,13 +11,6 @@ import (
 	"chainmail/engine/protocol"
 )
 
-// format is the version of the encoding of the stored records. A store with another version is
-// refused.
-//
-// An older binary must be able to open the store until an upgrade is finalized. So write a new format
-// only when the saved placement has a new cluster version.
-const format = 8
-
 // Owner is the member that a store belongs to.
 type Owner struct {
 	ClusterName string `json:"ClusterName"`
@@ -65,7 +58,7 @@ const (
 func (s *Store) readIdentity(owner Owner) (id Identity, err error) {
 	found, err := s.readJSON(identityKey, &id)
 	if err == nil && !found {
-		id = Identity{Format: format, Owner: owner, Incarnation: NewIncarnation()}
+		id = Identity{Format: firstFormat, Owner: owner, Incarnation: NewIncarnation()}
 		err = s.backend.Scan([]byte{0}, []byte{0xff}, func(_, _ []byte) bool { found = true; return false })
 		if found {
 			err = fmt.Errorf("it has records, but no identity: %w", ErrDamaged)
@@ -74,8 +67,9 @@ func (s *Store) readIdentity(owner Owner) (id Identity, err error) {
 	switch {
 	case err != nil:
 		return id, err
-	case id.Format != format:
-		return id, fmt.Errorf("it has format %d, but this version can read only %d: %w", id.Format, format, ErrFormat)
+	case id.Format < firstFormat || id.Format > newestFormat():
+		return id, fmt.Errorf("it has format %d, but the newest that this version can read is %d: %w",
+			id.Format, newestFormat(), ErrFormat)
 	case id.Owner != owner:
 		return id, fmt.Errorf("it belongs to %s, not to %s: %w", id.Owner, owner, ErrIdentity)
 	}

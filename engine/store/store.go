@@ -51,7 +51,7 @@ type Start struct {
 // start durably. shards is the number of the member's cores, which is protocol.Shards outside of tests.
 //
 // The Store owns the backend, which is closed if Open fails. Open returns ErrIdentity for the store of
-// another member, ErrFormat for that of another version, and ErrDamaged if it cannot be decoded.
+// another member, ErrFormat for one that it cannot migrate, and ErrDamaged if it cannot be decoded.
 func Open(ctx context.Context, backend Backend, owner Owner, shards int) (*Store, Start, error) {
 	s := &Store{backend: &countingBackend{Backend: backend}, shards: shards}
 	start, err := s.begin(ctx, owner)
@@ -65,6 +65,9 @@ func Open(ctx context.Context, backend Backend, owner Owner, shards int) (*Store
 func (s *Store) begin(ctx context.Context, owner Owner) (start Start, err error) {
 	start.Identity, err = s.readIdentity(owner)
 	if err != nil {
+		return start, err
+	}
+	if err := s.migrate(ctx, &start.Identity); err != nil {
 		return start, err
 	}
 	if _, err := s.readJSON(placementKey, &start.Saved.Placement); err != nil {
