@@ -7,6 +7,11 @@ START ?= 1
 DURATION ?= 2h
 WHOLE_FOR ?= 5m
 FUZZTIME ?= 30s
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
+VERSION := $(shell sed -n 's/^const Version = "\(.*\)"$$/\1/p' server/version.go)
+# Without .git, git would find the commit of a repository around this directory.
+COMMIT = $(shell test -e .git && git describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
+STAMP = -X $(shell $(GO) list -m)/server.linkedCommit=$(COMMIT)
 RANDOM_START := $(shell date +%s)000
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 APIDIFF := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
@@ -49,10 +54,14 @@ help: ## list the targets
 build: ## build bin/cluster
 	@echo "Building $(BIN). The first build takes a minute or two."
 	@$(GO) list -deps ./cmd/cluster >/dev/null 2>&1 || true # downloads quietly; the build reports errors
-	$(GO) build -o $(BIN) ./cmd/cluster
+	$(GO) build -ldflags='-w $(STAMP)' -o $(BIN) ./cmd/cluster
 
 demo: build ## members join, leave and die under load, while workflows run; ends with a verdict
 	$(BIN) demo
+
+dist: ## the files of a release in dist/: an archive for each of PLATFORMS, the chart, and checksums
+	rm -rf dist
+	$(GO) run ./internal/tools/dist -version $(VERSION) -ldflags '-s $(STAMP)' $(PLATFORMS)
 
 # The tiers.
 
@@ -191,7 +200,7 @@ bench: ## numbers, each beside something measured in the same run
 cover: ## statement coverage of the gate, including the processes that it starts
 	.ci/cover $(GOTEST)
 
-reference: ## writes the generated pages in docs/reference, and config.hcl.example
+reference: ## writes the generated pages in docs/reference, config.hcl.example, and the chart's version
 	$(GOTEST) -run '^(TestReferenceOf.*|TestExampleIsComplete)$$' ./server ./internal/api ./server/internal/config -update
 
 apidiff: BASE ?= main
@@ -201,13 +210,9 @@ apidiff: ## how the Go API differs from that of a commit: make apidiff BASE=main
 		(cd "$$old" && tar -xf source.tar && $(GO) run $(APIDIFF) -m -w api.export $$($(GO) list -m)) && \
 		$(GO) run $(APIDIFF) -m "$$old/api.export" $$($(GO) list -m)
 
-module: export OLD = $(shell $(GO) list -m)
-module: export NEW = $(MODULE)
-module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all imports here, so that others can go get what you push
-	@test -n "$$NEW" || { echo "usage: make module MODULE=example.com/you/chainmail"; exit 2; }
-	find . '(' -name '*.go' -o -name '*.md' ')' -exec perl -pi -e 's{[ "]\K\Q$$ENV{OLD}\E(?=/[a-z]|[@=]|"$$)}{$$ENV{NEW}}g' {} +
-	find . -name go.mod -exec perl -pi -e 's{\s\K\Q$$ENV{OLD}\E(?=[/\s])}{$$ENV{NEW}}g' {} +
-	gofmt -w . # the imports may have another order now
+module: TAG = v$(VERSION)
+module: ## make module MODULE=git.example.com/you/chainmail: changes the import path, so that others can go get what you push
+	@$(GO) run ./internal/tools/rename -path '$(MODULE)' -tag '$(TAG)'
 
-.PHONY: apidiff help build demo check test ci nightly format vet lint vulnerabilities race race-all packages integration integration-all \
+.PHONY: apidiff help build demo dist check test ci nightly format vet lint vulnerabilities race race-all packages integration integration-all \
 	vet-macos hundred simtest sim wholetest whole mutants planted planted-known model fuzz soak bench cover reference module

@@ -96,7 +96,7 @@ func TestLayers(t *testing.T) {
 		rest, isOwn := strings.CutPrefix(pkg+"/", module+"/")
 		return path.Clean(rest), isOwn
 	}
-	forTests := regexp.MustCompile(`^(examples|integration|internal/test)|/storetest$`)
+	forTests := regexp.MustCompile(`^(examples|integration|internal/test|internal/tools)|/storetest$`)
 	for _, line := range list(t, "-f", `{{.ImportPath}}|{{join .Imports " "}}|{{join .Deps " "}}`, "./...") {
 		parts := strings.Split(line, "|")
 		pkg, _ := shorten(parts[0])

@@ -75,8 +75,8 @@ apiVersion: v2
 name: shop
 version: 1.0.0
 dependencies:
-  - {name: chainmail, version: 0.1.0, condition: chainmail.enabled}
-  - {name: chainmail, version: 0.1.0, alias: second}
+  - {name: chainmail, version: "*", condition: chainmail.enabled}
+  - {name: chainmail, version: "*", alias: second}
 `), 0o600),
 		os.WriteFile(parent+"/values.yaml", []byte(`
 global: {domain: example.com}
