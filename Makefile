@@ -135,7 +135,10 @@ packages: ## all tests without real processes at full size, with PostgreSQL, Pyt
 	cd bench && $(GOTEST) $(TIER) ./...
 
 integration-all: ## all tests of the production binary; some are skipped without root or without .ci/install nightly
-	$(GOTEST) $(TIER) ./integration
+	$(GOTEST) $(TIER) -skip '^TestInstallation$$' ./integration
+
+installation: ## README's ways to install: from an archive, from a git URL, and as a dependency
+	$(GOTEST) -tags nightly -v -run '^TestInstallation$$' ./integration
 
 hundred: ## 50 members grow to 100, shrink, and lose a zone, in virtual time; needs 12 GB of memory
 	$(GOTEST) -v -timeout 40m -run TestDoubleHalveAndLoseZone ./integration/inprocess -members 50
@@ -215,4 +218,4 @@ module: ## make module MODULE=git.example.com/you/chainmail: changes the import 
 	@$(GO) run ./internal/tools/rename -path '$(MODULE)' -tag '$(TAG)'
 
 .PHONY: apidiff help build demo dist check test ci nightly format vet lint vulnerabilities race race-all packages integration integration-all \
-	vet-macos hundred simtest sim wholetest whole mutants planted planted-known model fuzz soak bench cover reference module
+	installation vet-macos hundred simtest sim wholetest whole mutants planted planted-known model fuzz soak bench cover reference module

@@ -100,6 +100,8 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/cron"
 	"chainmail/actor/kv"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/client"
@@ -206,10 +208,11 @@ func tenPorts(t *testing.T) string {
 // blockTests names the tests that run the commands of each document. TestSnippets compiles the Go
 // code of all documents.
 var blockTests = map[string][]func(*testing.T){
-	"README.md":                     {TestReadmeActor, TestSnippets, TestReadmeCluster, TestReadmeImport, TestGoGet, TestDemo},
+	"README.md":                     {TestReadmeActor, TestSnippets, TestReadmeCluster, TestInstallation, TestDemo},
 	"integration/README.md":         {TestSeedsCanBeRepeated},
 	"deploy/README.md":              {TestInstall}, // and TestChart, on Linux
 	"docs/develop/first-cluster.md": {TestFirstCluster},
+	"docs/develop/libraries.md":     {TestGoGet},
 	"docs/operate/form.md":          {TestClusterOnOneMachine}, // and TestBook, like all runbooks
 	"docs/reference/http.md":        {TestReferenceCommands},
 	"docs/reference/actors.md":      {TestReferenceCommands},
@@ -244,32 +247,25 @@ func TestEveryBlockIsTested(t *testing.T) {
 	}
 }
 
-// The README's lines form a cluster and replace a member. They run as written, except that they use
-// other ports and the binary that is already built.
 func TestReadmeCluster(t *testing.T) {
 	t.Parallel()
+	bootstrapAsInReadme(t, filepath.Dir(binary))
+}
+
+// bootstrapAsInReadme forms a cluster and replaces a member, with the binary in the directory bin.
+// The README's lines run as written, except that they use other ports and build nothing.
+func bootstrapAsInReadme(t *testing.T, bin string) {
+	t.Helper()
 	stop := submatches("`(kill [^`]+)`", readFile(t, "../README.md"))[0]
-	script := "cp \"$EXAMPLE\" .\nmake() { :; }\n" + code(t, "../README.md", "Bootstrap a cluster", "sh") +
+	script := "make() { :; }\n" + code(t, "../README.md", "Bootstrap a cluster", "sh") +
 		"echo\ncluster status --wait-ready\nwait $(cat $dir/n3.pid)\n" + stop + "\nwait\ntrap - EXIT\n"
-	example, err := filepath.Abs("../config.hcl.example")
-	if err != nil {
-		t.Fatal(err)
-	}
 	dir := t.TempDir()
 	ports := tenPorts(t)
 	out, err := shell(t, dir, strings.ReplaceAll(script, "862", ports),
-		"CLUSTER_HTTP_ADDR=127.0.0.1:"+ports+"0", "CLUSTER_TIMEOUT=", "TMPDIR="+dir, "EXAMPLE="+example)
+		"CLUSTER_HTTP_ADDR=127.0.0.1:"+ports+"0", "CLUSTER_TIMEOUT=", "TMPDIR="+dir, "PATH="+bin+":"+os.Getenv("PATH"))
 	if err != nil || !shows(out, "hello\nring n1 n2 n4") {
 		logs, _ := exec.Command("sh", "-c", "tail -n 20 "+dir+"/*/*.log").CombinedOutput()
 		t.Fatalf("%v\n%s\n%s", err, out, logs)
-	}
-}
-
-// The README's way to import the module is that of the tutorial, which TestFirstCluster runs.
-func TestReadmeImport(t *testing.T) {
-	line := strings.TrimSpace(code(t, "../README.md", "An actor", "sh"))
-	if !strings.Contains(tutorialCode(t, "sh"), line) {
-		t.Errorf("the tutorial lacks the command %q", line)
 	}
 }
 
