@@ -14,7 +14,6 @@ COMMIT = $(shell test -e .git && git describe --always --dirty --abbrev=12 --exc
 STAMP = -X $(shell $(GO) list -m)/server.linkedCommit=$(COMMIT)
 RANDOM_START := $(shell date +%s)000
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
-APIDIFF := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 
 # All targets use these build flags, and so do the go commands that tests start. So each package is
 # compiled once, and with -trimpath also only once for all clones. Debug information and Pebble's C
@@ -203,19 +202,12 @@ bench: ## numbers, each beside something measured in the same run
 cover: ## statement coverage of the gate, including the processes that it starts
 	.ci/cover $(GOTEST)
 
-reference: ## writes the generated pages in docs/reference, config.hcl.example, and the chart's version
-	$(GOTEST) -run '^(TestReferenceOf.*|TestExampleIsComplete)$$' ./server ./internal/api ./server/internal/config -update
-
-apidiff: BASE ?= main
-apidiff: ## how the Go API differs from that of a commit: make apidiff BASE=main
-	@old=$$(mktemp -d) && trap 'rm -rf "$$old"' EXIT && \
-		git archive -o "$$old/source.tar" $(BASE) && \
-		(cd "$$old" && tar -xf source.tar && $(GO) run $(APIDIFF) -m -w api.export $$($(GO) list -m)) && \
-		$(GO) run $(APIDIFF) -m "$$old/api.export" $$($(GO) list -m)
+reference: ## writes the generated pages in docs/reference, config.hcl.example and the chart's version; adds to the promised names
+	$(GOTEST) -run '^(TestReferenceOf.*|TestPromised.*|TestExampleIsComplete)$$' . ./server ./internal/api ./server/internal/config -update
 
 module: TAG = v$(VERSION)
 module: ## make module MODULE=git.example.com/you/chainmail: changes the import path, so that others can go get what you push
 	@$(GO) run ./internal/tools/rename -path '$(MODULE)' -tag '$(TAG)'
 
-.PHONY: apidiff help build demo dist check test ci nightly format vet lint vulnerabilities race race-all packages integration integration-all \
+.PHONY: help build demo dist check test ci nightly format vet lint vulnerabilities race race-all packages integration integration-all \
 	installation vet-macos hundred simtest sim wholetest whole mutants planted planted-known model fuzz soak bench cover reference module

@@ -18,32 +18,20 @@ import (
 )
 
 // notPublic ends the comment of each package that can be imported, but is not for applications.
-const notPublic = "\n// This package may change with every version.\npackage "
+const notPublic = "\n// The Go names in this package may change with every version.\npackage "
 
 // TestAPINamesOnlyPublicTypes checks that applications meet no type of the runtime, and that they
 // need no logger but that of package log/slog.
 func TestAPINamesOnlyPublicTypes(t *testing.T) {
 	t.Parallel()
-	public := publicPackages(t)
+	public := publicPackages(t, ".")
 	allowed := append([]string{"context", "encoding/json", "iter", "log/slog", "net", "net/http", "time",
 		"github.com/prometheus/client_golang/prometheus"}, public...)
-	exportFiles := map[string]string{}
-	for _, line := range list(t, append([]string{"-export", "-f", "{{.ImportPath}}={{.Export}}"}, public...)...) {
-		path, file, _ := strings.Cut(line, "=")
-		exportFiles[path] = file
-	}
-	compiled := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
-		return os.Open(exportFiles[path])
-	})
-	for _, path := range public {
-		pkg, err := compiled.Import(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+	for _, pkg := range importPackages(t, ".", public) {
 		for _, name := range pkg.Scope().Names() {
 			check := func(named *types.Package) string {
 				if !slices.Contains(allowed, named.Path()) {
-					t.Errorf("%s.%s names a type of %s, which is not public", path, name, named.Path())
+					t.Errorf("%s.%s names a type of %s, which is not public", pkg.Path(), name, named.Path())
 				}
 				return ""
 			}
@@ -54,11 +42,32 @@ func TestAPINamesOnlyPublicTypes(t *testing.T) {
 	}
 }
 
-// publicPackages returns the import paths of the packages that are for applications.
-func publicPackages(t *testing.T) (paths []string) {
+// importPackages returns the declarations of some packages of the module in a directory.
+func importPackages(t *testing.T, module string, paths []string) (packages []*types.Package) {
+	exportFiles := map[string]string{}
+	for _, line := range list(t, append([]string{"-C", module, "-export", "-f", "{{.ImportPath}}={{.Export}}"}, paths...)...) {
+		path, file, _ := strings.Cut(line, "=")
+		exportFiles[path] = file
+	}
+	compiled := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
+		return os.Open(exportFiles[path])
+	})
+	for _, path := range paths {
+		pkg, err := compiled.Import(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		packages = append(packages, pkg)
+	}
+	return packages
+}
+
+// publicPackages returns the import paths of the packages that are for applications, of the module
+// in a directory.
+func publicPackages(t *testing.T, module string) (paths []string) {
 	format := `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}={{.Dir}}{{end}}`
 	isMarked := func(file string) bool { return strings.Contains(readFile(t, file), notPublic) }
-	for _, line := range list(t, "-f", format, "./...") {
+	for _, line := range list(t, "-C", module, "-f", format, "./...") {
 		path, dir, _ := strings.Cut(line, "=")
 		files, _ := filepath.Glob(filepath.Join(dir, "*.go"))
 		if !strings.Contains(path, "/internal") && !slices.ContainsFunc(files, isMarked) {

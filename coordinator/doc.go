@@ -46,5 +46,5 @@
 //
 // Applications submit changes through chainmail.Coordinator, which is the stable part of this API.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package coordinator

@@ -39,5 +39,5 @@
 // An Engine is safe for concurrent use. If its store fails, the engine stops (see Engine.Failed),
 // because a member must never promise or acknowledge anything that it has not stored.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package engine

@@ -6,5 +6,5 @@
 // those that are slow, or need root or other programs. Tests run in parallel, unless they have
 // tight limits on real time or change the environment.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package integration

@@ -18,5 +18,5 @@
 //	layout.go             a ring together with the replicas that are kept outside it
 //	chain.go, diff.go     the steps between two member sets, and the ranges that each one moves
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package ring

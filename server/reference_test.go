@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,7 +21,7 @@ import (
 	"chainmail/internal/test/testenv"
 )
 
-var update = flag.Bool("update", false, "write docs/reference/commands.md and docs/reference/metrics.md")
+var update = flag.Bool("update", false, "write the pages of commands and metrics, and add to the promised ones")
 
 // The page has what the help shows for each command, and the exit codes of the package comment.
 func TestReferenceOfCommands(t *testing.T) {
@@ -29,13 +30,9 @@ func TestReferenceOfCommands(t *testing.T) {
 	page.Paragraph("## Global flags")
 	addFlags(t, &page, root)
 
-	source, err := os.ReadFile("doc.go")
-	if err != nil {
-		t.Fatal(err)
-	}
 	page.Paragraph("## Exit codes")
 	page.Table("code", "meaning")
-	for _, m := range regexp.MustCompile(`(?m)^//\t(\d+) +(.+)$`).FindAllStringSubmatch(string(source), -1) {
+	for _, m := range findInSource(t, "doc.go", exitCodeLine) {
 		page.Row(m[1], m[2])
 	}
 
@@ -70,6 +67,53 @@ func TestReferenceOfCommands(t *testing.T) {
 	page.Check(t, "../docs/reference/commands.md", *update)
 }
 
+func TestPromisedCommands(t *testing.T) {
+	var promises testenv.Promises
+	for _, cmd := range visibleCommands(newCLI("cluster", Program{}, nil, nil, nil).root()) {
+		if cmd.Runnable() {
+			promises.Add(cmd.CommandPath(), "command")
+		}
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if !f.Hidden {
+				promises.Add(cmd.CommandPath()+" --"+f.Name, f.Value.Type())
+			}
+		})
+	}
+	for _, m := range findInSource(t, "doc.go", exitCodeLine) {
+		promises.Add("exit "+m[1], "code")
+	}
+	// Most commands print the answer of a route. The others declare their output in this package.
+	for _, m := range findInSource(t, "*.go", jsonTag) {
+		promises.Add("output ."+m[1], "field of --format json")
+	}
+	promises.Check(t, "../docs/reference/promised/commands.txt", *update)
+}
+
+var (
+	exitCodeLine = regexp.MustCompile(`(?m)^//\t(\d+) +(.+)$`) // a code and its meaning
+	jsonTag      = regexp.MustCompile(`json:"(\w+)`)
+)
+
+// findInSource returns the submatches of an expression in the files that match glob, without tests.
+func findInSource(t *testing.T, glob string, expression *regexp.Regexp) (matches [][]string) {
+	t.Helper()
+	files, err := filepath.Glob(glob)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range files {
+		if strings.HasSuffix(file, "_test.go") {
+			continue
+		}
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		matches = append(matches, expression.FindAllStringSubmatch(string(source), -1)...)
+	}
+	return matches
+}
+
 // addFlags adds a table of the flags that cmd declares itself, if it has any.
 func addFlags(t *testing.T, page *testenv.Reference, cmd *cobra.Command) {
 	if !cmd.HasAvailableLocalFlags() {
@@ -97,25 +141,30 @@ func addFlags(t *testing.T, page *testenv.Reference, cmd *cobra.Command) {
 	})
 }
 
-// The page has each metric that package status declares, and those that an agent adds.
+// The page has each metric that package status declares, and those that an agent adds. No promised
+// metric is missing.
 func TestReferenceOfMetrics(t *testing.T) {
 	metrics := scrapeAgent(t)
 	for _, m := range status.Declared {
 		metrics[m.Name] = *m
 	}
 	var page testenv.Reference
+	var promises testenv.Promises
 	page.Table("metric", "type", "labels", "meaning")
 	for _, name := range slices.Sorted(maps.Keys(metrics)) {
 		m := metrics[name]
 		if m.Help == "" {
 			t.Errorf("%s has no description", name)
 		}
+		promises.Add(name, m.Type)
 		var labels []string
 		for _, label := range m.Labels {
 			labels = append(labels, "`"+label+"`")
+			promises.Add(name+"{"+label+"}", "label")
 		}
 		page.Row("`"+name+"`", m.Type, strings.Join(labels, ", "), m.Help)
 	}
+	promises.Check(t, "../docs/reference/promised/metrics.txt", *update)
 	page.Check(t, "../docs/reference/metrics.md", *update)
 }
 

@@ -152,5 +152,5 @@
 // A member that has failed closes all its connections and refuses new ones; see
 // [Transport.Silence].
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package transport

@@ -6,5 +6,5 @@
 //
 // All functions are safe for concurrent use.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package command

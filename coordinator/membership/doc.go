@@ -16,5 +16,5 @@
 // Members may run different versions of the binary. The cluster version decides which commands and
 // fields may appear in the Raft log; see package upgrade.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package membership

@@ -68,5 +68,5 @@
 //
 // Placements and message bodies are immutable once they have been passed to or from a Core.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package core

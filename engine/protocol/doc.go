@@ -5,5 +5,5 @@
 //
 // The package is pure: it has no clock, goroutine or I/O.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package protocol

@@ -36,5 +36,5 @@
 // data begin with their length, except in the keys of indexes, which must sort by type and name. A zero
 // byte in the type of such a key is followed by 255. In the record of a page, the stamp is always given.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package store

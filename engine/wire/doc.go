@@ -53,5 +53,5 @@
 // This package does not verify page checksums. The writer of a page computes its checksum, and
 // stores and receivers verify it.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package wire

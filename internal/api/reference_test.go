@@ -12,7 +12,7 @@ import (
 	"chainmail/internal/test/testenv"
 )
 
-var update = flag.Bool("update", false, "write docs/reference/routes.md")
+var update = flag.Bool("update", false, "write docs/reference/routes.md, and add to the promised routes")
 
 // The page has each declared route, in the groups of the OpenAPI document.
 func TestReferenceOfRoutes(t *testing.T) {

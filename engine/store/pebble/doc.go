@@ -25,5 +25,5 @@
 // would end the process in some of these cases. This package hides such errors from it, and blocks the
 // goroutine that calls Fatalf.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package pebble

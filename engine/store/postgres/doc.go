@@ -25,7 +25,8 @@
 //	import _ "chainmail/engine/store/postgres"
 //
 // Config.Store can then be chainmail.StorePostgres. Binaries without this import do not link the
-// database driver. The cluster command includes it, but package server does not.
+// database driver. The cluster command includes it, but package server does not. The import path
+// stays the same in every version.
 //
-// This package may change with every version.
+// The Go names in this package may change with every version.
 package postgres

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-var update = flag.Bool("update", false, "write config.hcl.example and docs/reference/settings.md")
+var update = flag.Bool("update", false, "write config.hcl.example and docs/reference/settings.md, and add to the promised settings")
 
 const exampleFile = "../../../config.hcl.example"
 

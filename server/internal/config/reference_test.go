@@ -10,9 +10,11 @@ import (
 	"chainmail/internal/test/testenv"
 )
 
-// The page has each field of File, with its default and its line of keys.txt.
+// The page has each field of File, with its default and its line of keys.txt. No promised
+// setting is missing.
 func TestReferenceOfSettings(t *testing.T) {
 	var page testenv.Reference
+	var promises testenv.Promises
 	file := Default()
 	var addTable func(v reflect.Value, prefix string)
 	addTable = func(v reflect.Value, prefix string) {
@@ -31,11 +33,14 @@ func TestReferenceOfSettings(t *testing.T) {
 			if doc == "" {
 				t.Errorf("%s has no description; add a line to keys.txt", prefix+name)
 			}
-			page.Row("`"+prefix+name+"`", typeOfSetting(file, value), "`"+literal(value)+"`", doc)
+			kind := typeOfSetting(file, value)
+			page.Row("`"+prefix+name+"`", kind, "`"+literal(value)+"`", doc)
+			promises.Add(prefix+name, kind)
 		}
 	}
 	page.Paragraph("## Top level")
 	addTable(reflect.ValueOf(file).Elem(), "")
+	promises.Check(t, "../../../docs/reference/promised/settings.txt", *update)
 	page.Check(t, "../../../docs/reference/settings.md", *update)
 }
 
