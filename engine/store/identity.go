@@ -64,16 +64,13 @@ func (s *Store) readIdentity(owner Owner) (id Identity, err error) {
 			err = fmt.Errorf("it has records, but no identity: %w", ErrDamaged)
 		}
 	}
-	switch {
-	case err != nil:
-		return id, err
-	case id.Format < firstFormat || id.Format > newestFormat():
-		return id, fmt.Errorf("it has format %d, but the newest that this version can read is %d: %w",
-			id.Format, newestFormat(), ErrFormat)
-	case id.Owner != owner:
-		return id, fmt.Errorf("it belongs to %s, not to %s: %w", id.Owner, owner, ErrIdentity)
+	if err == nil {
+		err = checkFormat(id.Format)
 	}
-	return id, nil
+	if err == nil && id.Owner != owner {
+		err = fmt.Errorf("it belongs to %s, not to %s: %w", id.Owner, owner, ErrIdentity)
+	}
+	return id, err
 }
 
 // writeIdentity durably stores the record that tells which member, cluster and incarnation the

@@ -217,18 +217,25 @@ var writeCountMerger = &pebble.Merger{Name: "chainmail.writes", Merge: func(_, v
 }}
 
 func readWriteCount(db *pebble.DB) (c writeCount, err error) {
-	value, closer, err := db.Get(writeCountKey)
+	value, err := readRecord(db, writeCountKey)
+	if value != nil {
+		err = c.MergeNewer(value)
+	}
+	return c, err
+}
+
+// readRecord is like Backend.Get, for a database that is still being opened.
+func readRecord(db *pebble.DB, key []byte) ([]byte, error) {
+	value, closer, err := db.Get(key)
 	switch {
 	case errors.Is(err, pebble.ErrNotFound):
-		return c, nil
+		return nil, nil
 	case pebble.IsCorruptionError(err):
-		return c, fmt.Errorf("%w: %w", store.ErrDamaged, err)
+		return nil, fmt.Errorf("%w: %w", store.ErrDamaged, err)
 	case err != nil:
-		return c, err
+		return nil, err
 	}
-	defer closer.Close()
-	err = c.MergeNewer(value)
-	return c, err
+	return append([]byte{}, value...), closer.Close()
 }
 
 func (c writeCount) encode() []byte {

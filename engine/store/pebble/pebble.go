@@ -81,9 +81,9 @@ const (
 )
 
 // Open opens the database in cfg.Dir, or creates it. It returns store.ErrInUse if another process has
-// it open, store.ErrForeign if the directory has other content, and store.ErrDamaged if a write is
-// missing or a file is corrupt. It changes no file in these cases, unless it is a compaction that
-// finds a corrupt block.
+// it open, store.ErrForeign if the directory has other content, store.ErrFormat for a store that this
+// version cannot read, and store.ErrDamaged if a write is missing or a file is corrupt. It changes no
+// file in these cases, unless it is a compaction that finds a corrupt block.
 func Open(cfg Config) (*Backend, error) {
 	if cfg.FS == nil {
 		cfg.FS = vfs.Default
@@ -145,7 +145,7 @@ func (b *Backend) open() (err error) {
 	return b.mark.catchUp(b.db)
 }
 
-// verify checks that the database has all writes, without changing it.
+// verify checks that the database has all writes and a known format, without changing it.
 func (b *Backend) verify() error {
 	o := b.options()
 	o.ReadOnly = true
@@ -154,10 +154,14 @@ func (b *Backend) verify() error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(b.mark.check(db), db.Close())
+		if err = b.mark.check(db); err == nil {
+			err = store.CheckFormat(func(key []byte) ([]byte, error) { return readRecord(db, key) })
+		}
+		return errors.Join(err, db.Close())
 	})
 	_, system := errors.AsType[syscall.Errno](err)
-	if err == nil || errors.Is(err, store.ErrDamaged) || system && !errors.Is(err, fs.ErrNotExist) {
+	isClassified := errors.Is(err, store.ErrDamaged) || errors.Is(err, store.ErrFormat)
+	if err == nil || isClassified || system && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", store.ErrDamaged, err)
@@ -514,8 +518,6 @@ func (b *Backend) Explain(verb string, err error) error {
 		next = "; name another data directory, or move this one away"
 	case errors.Is(err, store.ErrIdentity):
 		next = "; start the member with its own data directory"
-	case errors.Is(err, store.ErrFormat):
-		next = "; use the version of this program that wrote it"
 	case errors.Is(err, fs.ErrPermission):
 		next = "; let the member's user read and write the directory and its files"
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -80,6 +81,9 @@ func Open(ctx context.Context, cfg Config) (*Backend, error) {
 		if err := s.create(attempt, c); err != nil {
 			return err
 		}
+		if err := s.checkFormat(attempt, c); err != nil {
+			return err
+		}
 		return s.takeOver(ctx, c) // not limited to an attempt, because a large schema takes longer
 	})
 	if err != nil {
@@ -106,6 +110,17 @@ func (s *Backend) create(ctx context.Context, c *pgx.Conn) error {
 		}
 		_, err := tx.Exec(ctx, s.sql.fill, pgx.QueryExecModeSimpleProtocol)
 		return err
+	})
+}
+
+// checkFormat refuses a schema that this version cannot read, before takeOver would write to it.
+func (s *Backend) checkFormat(ctx context.Context, c *pgx.Conn) error {
+	return store.CheckFormat(func(key []byte) (value []byte, err error) {
+		err = c.QueryRow(ctx, s.sql.scan, key, append(slices.Clone(key), 0), 1).Scan(nil, &value)
+		if errors.Is(err, pgx.ErrNoRows) {
+			return nil, nil
+		}
+		return value, err
 	})
 }
 

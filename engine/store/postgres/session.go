@@ -146,7 +146,7 @@ func (s *Backend) lock(ctx context.Context, conn *pgx.Conn) (err error) {
 
 // passes reports whether a database error is transient, so that a retry may succeed.
 func passes(err error) bool {
-	for _, never := range []error{store.ErrForeign, store.ErrDamaged, errFenced} {
+	for _, never := range []error{store.ErrForeign, store.ErrFormat, store.ErrDamaged, errFenced} {
 		if errors.Is(err, never) {
 			return false
 		}
@@ -196,8 +196,6 @@ func (s *Backend) Explain(what string, err error) error {
 		next = "give every member of every cluster a node_id of its own in this database"
 	case errors.Is(err, store.ErrForeign):
 		next = "name another database"
-	case errors.Is(err, store.ErrFormat):
-		next = "use the version of this program that wrote it"
 	case errors.As(err, &pg) && (pg.Code == "42P01" || pg.Code == "42703"): // a table or column is missing
 		err = fmt.Errorf("%w: %w", store.ErrDamaged, err)
 		fallthrough
