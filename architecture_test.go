@@ -60,7 +60,8 @@ var layers = []layer{
 	{packages: actors + "/due " + actors + "/schema"},
 	{packages: actors + "/codec", without: "engine coordinator rpc net", why: "it knows only Go types and bytes"},
 	{packages: actors + "/dedup " + actors + "/kinds", without: "net", why: "they are pure"},
-	{packages: actors + "/messages " + actors + "/changes internal/snapshot"},
+	{packages: actors + "/messages " + actors + "/changes"},
+	{packages: "internal/snapshot"},
 	{packages: actors + "/calls", hidden: "engine engine/core coordinator"},
 	{packages: actors + "/host", hidden: "engine engine/core coordinator"},
 	{packages: "actor", hidden: "engine engine/core engine/protocol coordinator " + actors + "/kinds " + actors + "/dedup " +

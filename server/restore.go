@@ -15,7 +15,10 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/messages"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/snapshot"
@@ -133,7 +136,8 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		}
 		return true
 	}
-	x, err := verify(args[0], want) // nothing is written if the file is damaged
+	isWorkflow := workflowsOf(&p)
+	x, err := verify(args[0], isWorkflow, want) // nothing is written if the file is damaged
 	if err != nil {
 		return restored{}, err
 	}
@@ -152,14 +156,14 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		return restored{}, fail(exitFailed,
 			"start the members with a program that has these types, or restore one type: cluster snapshot restore FILE TYPE",
 			"nothing was restored, because no member has the types %s", strings.Join(unknown, ", "))
-	case len(x.Types) == 0 && len(args) > 1 && len(missing) == 0:
+	case !x.hasOthers && len(args) > 1 && len(missing) == 0:
 		return restored{}, usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
-	r := restorer{cli: c, client: cl, options: o, clusterVersion: x.PageVersion(),
+	r := restorer{cli: c, client: cl, options: o, clusterVersion: x.PageVersion(), isWorkflow: isWorkflow,
 		done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing))}}
 	// restoreAll resumes what it pauses, so it must not touch a pause that was there before. A single
-	// key is restored in one write, and needs no pause.
-	needsPause := len(args) < 3 && !p.Delivery.Paused && !o.DryRun
+	// key is restored in one write, and needs no pause. But members look for imported outcomes only after one.
+	needsPause := (len(args) < 3 || x.hasImports) && !p.Delivery.Paused && !o.DryRun
 	if err := r.restoreAll(ctx, x, want, needsPause); err != nil {
 		return restored{}, err
 	}
@@ -189,8 +193,33 @@ func isSelected(k snapshot.Key, only []string) bool {
 	if len(only) > 1 {
 		actor.Name = only[1]
 	}
+	isNamed := func(x protocol.Key) bool { return x.Type == actor.Type && (len(only) == 1 || x.Name == actor.Name) }
+	if isImported(k) {
+		for page, data := range k.Pages {
+			if m, status, _ := messages.Parse(page, data); status != "" { // a call that has to run
+				return isNamed(m.To)
+			}
+		}
+		return true // its actor is not known
+	}
 	isRecord := k.Type == protocol.OutcomeType && strings.HasPrefix(k.Key, dedup.RecordPrefix(actor))
-	return isRecord || k.Type == actor.Type && (len(only) == 1 || k.Key == actor.Name)
+	return isRecord || isNamed(protocol.Key{Type: k.Type, Name: k.Key})
+}
+
+func isImported(k snapshot.Key) bool {
+	return k.Type == protocol.OutcomeType && strings.HasPrefix(k.Key, dedup.ImportedPrefix)
+}
+
+// workflowsOf returns a function that reports whether a type of the cluster is a workflow. Members do
+// not register that, but they register the index and the methods that every workflow has.
+func workflowsOf(p *membership.Placement) func(typ string) bool {
+	methods := []string{calls.FindPrefix + host.RunIndex, host.StartMethod,
+		"cancel", "terminate", "resume", "skip", "describe", "result"}
+	isWorkflow := map[string]bool{}
+	for typ := range p.Replicas {
+		isWorkflow[typ] = !slices.ContainsFunc(methods, func(m string) bool { return len(p.Knowing(typ, m)) == 0 })
+	}
+	return func(typ string) bool { return isWorkflow[typ] }
 }
 
 // warnOfUniqueIndexes says what a restore means for unique indexes, if the restored types have any.
@@ -218,6 +247,7 @@ type restorer struct {
 	client         *api.Client
 	options        api.RestoreOptions
 	clusterVersion int // of the snapshot's pages
+	isWorkflow     func(typ string) bool
 
 	mu   sync.Mutex
 	done restored
@@ -264,7 +294,7 @@ func (r *restorer) restore(ctx context.Context, path string, want func(snapshot.
 	}
 	defer in.Close()
 	wanted := func(yield func(snapshot.Key, error) bool) {
-		for k, err := range in.Keys() {
+		for k, err := range in.Converted(r.isWorkflow) {
 			if (err != nil || want(k)) && !yield(k, err) {
 				return
 			}

@@ -65,10 +65,15 @@ func NewOutcome(e *protocol.Execute, x *protocol.Executed, now due.Wall, retenti
 	for _, n := range [...]uint64{call.method, call.messageType, call.body} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
-	for _, n := range [...]uint64{e.Next.Epoch.Version, e.Next.Epoch.Number, e.Next.Seq} {
+	return AppendResult(b, e.Next, x)
+}
+
+// AppendResult appends the stamp and the result of a call to the beginning of an Outcome.
+func AppendResult(b []byte, stamp protocol.Stamp, x *protocol.Executed) Outcome {
+	for _, n := range [...]uint64{stamp.Epoch.Version, stamp.Epoch.Number, stamp.Seq} {
 		b = binenc.AppendNumber(b, n)
 	}
-	b = binenc.Append(b, e.Next.Epoch.Member)
+	b = binenc.Append(b, stamp.Epoch.Member)
 	b = binenc.AppendNumber(b, uint64(x.AppCode))
 	b = binenc.AppendBool(b, x.HasSideEffects)
 	return binenc.Append(binenc.Append(b, x.Text), x.Body)
@@ -137,6 +142,9 @@ func hashCall(q *protocol.Request) callHash {
 // or is not known, the bytes must be equal. Otherwise another version of the program has sent the call.
 // It may encode the same message differently, so the bytes are not compared.
 func (first callHash) isRepeatedBy(q *protocol.Request) bool {
+	if first.messageType == ImportedMessageType {
+		return first.isImportRepeatedBy(q)
+	}
 	this := hashCall(q)
 	isOtherVersion := this.messageType != first.messageType && this.messageType != 0 && first.messageType != 0
 	isSameMessage := this.body == first.body && !q.IsRepeatOnly

@@ -17,9 +17,13 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 	page, now := dedup.OutcomePage(e.IdempotencyKey), h.Now()
 	data, _ := e.State.Data(page)
 	outcome := dedup.Outcome(data)
-	// The outcome may have moved to its record. Without reading that, the call could run twice.
-	if outcome.ExpiresAt() <= now && dedup.MayHaveRecords(e.State, now) {
-		found := h.takeLookup(a.activation(e), e, page)
+	var records []protocol.Key
+	if outcome.ExpiresAt() <= now {
+		records = h.recordsOf(e, page, now)
+	}
+	// The outcome may be in a record. Without reading that, the call could run twice.
+	if len(records) > 0 {
+		found := h.takeLookup(a.activation(e), e, page, records)
 		if found == nil {
 			return postponed(e)
 		}

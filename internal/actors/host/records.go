@@ -11,6 +11,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/budget"
 	"chainmail/internal/syncx"
@@ -38,6 +39,9 @@ func (h *Host) runRecord(e *protocol.Execute) *protocol.Executed {
 	switch e.Method {
 	case protocol.ReadOutcomeMethod:
 		x.Body = dedup.ReadRecord(e.State)
+		if e.Key == dedup.ImportMarker {
+			x.Body, _ = e.State.Data(dedup.MovedPage)
+		}
 	case protocol.WriteOutcomeMethod:
 		moving, err := dedup.ParseMoving(e.Body)
 		if err != nil { // after a success, the actor would remove the outcome
@@ -217,9 +221,20 @@ func (all *lookups) discard(page string) {
 	}
 }
 
-// takeLookup returns what the record for the call e has. It returns nil if that is not known yet. The
-// record is then read, and the call must be postponed.
-func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string) *foundOutcome {
+// recordsOf returns the records that may have the outcome of the call e.
+func (h *Host) recordsOf(e *protocol.Execute, page string, now due.Wall) (records []protocol.Key) {
+	if dedup.MayHaveRecords(e.State, now) {
+		records = append(records, dedup.RecordKey(e.Key, page))
+	}
+	if h.mayHaveImports(e, now) {
+		records = append(records, dedup.ImportedRecordKey(&e.Request))
+	}
+	return records
+}
+
+// takeLookup returns what the records for the call e have. It returns nil if that is not known yet. They
+// are then read, and the call must be postponed.
+func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string, records []protocol.Key) *foundOutcome {
 	if a.lookups == nil {
 		a.lookups = new(lookups)
 	}
@@ -239,7 +254,7 @@ func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string) *foun
 	all.byPage.Store(page, l)
 	actor, idempotencyKey := e.Key, e.IdempotencyKey
 	h.goUnlessClosed(func() {
-		found := h.readRecord(ctx, dedup.RecordKey(actor, page))
+		found := h.readRecords(ctx, records)
 		// This comes before continueCallsOf. Otherwise the call could be postponed again, and nothing
 		// would continue it.
 		l.found.Store(found)
@@ -252,16 +267,31 @@ func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string) *foun
 	return nil
 }
 
-// readRecord reads a record. The caller must close the memory of the result.
-func (h *Host) readRecord(ctx context.Context, record protocol.Key) *foundOutcome {
+// readRecords reads records until one has an outcome. The caller must close the memory of the result.
+func (h *Host) readRecords(ctx context.Context, records []protocol.Key) *foundOutcome {
 	found := &foundOutcome{memory: budget.Holder{Account: h.cfg.Outcomes}}
-	switch r, err := h.ask(ctx, record, protocol.ReadOutcomeMethod, nil); {
-	case err != nil:
-		found.err = err
-	case !found.memory.Reserve(len(r.Body)):
-		found.err = errTooManyFound
-	default:
-		found.outcome = r.Body
+	for _, record := range records {
+		switch outcome, err := h.readRecord(ctx, record); {
+		case err != nil:
+			found.err = err
+		case len(outcome) == 0:
+			continue
+		case !found.memory.Reserve(len(outcome)):
+			found.err = errTooManyFound
+		default:
+			found.outcome = outcome
+		}
+		break
 	}
 	return found
+}
+
+// readRecord reads a record. If its call has not run yet, it waits for that until ctx ends.
+func (h *Host) readRecord(ctx context.Context, record protocol.Key) (dedup.Outcome, error) {
+	for {
+		r, err := h.ask(ctx, record, protocol.ReadOutcomeMethod, nil)
+		if err != nil || due.WallIn(r.Body) != dedup.Pending || !syncx.Sleep(ctx, batchWait) {
+			return r.Body, err
+		}
+	}
 }

@@ -202,7 +202,12 @@ func (t *Turn) takeMessages() []protocol.Change {
 }
 
 // Received returns the durable message that the turn runs, or nil.
-func (t *Turn) Received() *messages.Message { return t.received }
+func (t *Turn) Received() *messages.Message {
+	if t.received != nil && t.received.Origin.Type == protocol.OutcomeType { // a call; see dedup.Pending
+		return nil
+	}
+	return t.received
+}
 
 // EncodeJSON converts a message for a method of one of this member's actor types from JSON to its codec.
 func (t *Turn) EncodeJSON(typ, method string, text []byte) ([]byte, error) {

@@ -76,9 +76,9 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 		}
 		return answer(e, appendPages(nil, e.State))
 	case opExplain:
-		return answer(e, explain(e, cursorPage(b.Peer.Key), b.ID))
+		return answer(e, explain(e, CursorPage(b.Peer.Key), b.ID))
 	case opRetry, opDiscard:
-		if data, exists := e.State.Data(b.ID); exists && b.Op == opDiscard && isUndecodable(b.ID, data) {
+		if data, exists := e.State.Data(b.ID); exists && b.Op == opDiscard && IsUndecodable(b.ID, data) {
 			out.remove(b.ID)
 			break
 		}

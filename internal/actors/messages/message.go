@@ -111,8 +111,10 @@ func hash(parts ...string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:16])
 }
 
-func queueOf(to protocol.Key) string      { return queuePrefix + hash(to.Type, to.Name) + "/" }
-func cursorPage(from protocol.Key) string { return cursorPrefix + hash(from.Type, from.Name) }
+func queueOf(to protocol.Key) string { return queuePrefix + hash(to.Type, to.Name) + "/" }
+
+// CursorPage returns the name of the page with the cursor for a sender.
+func CursorPage(from protocol.Key) string { return cursorPrefix + hash(from.Type, from.Name) }
 
 func queuePage(queue string, position uint64) string { return fmt.Sprintf("%s%012x", queue, position) }
 
@@ -164,8 +166,8 @@ func (e *UndecodableError) Error() string {
 		"or pass its name as the ID to: cluster messages discard", e.Page)
 }
 
-// isUndecodable reports whether a page is one for which an UndecodableError is returned.
-func isUndecodable(page string, data []byte) bool {
+// IsUndecodable reports whether a page is one for which an UndecodableError is returned.
+func IsUndecodable(page string, data []byte) bool {
 	switch {
 	case strings.HasPrefix(page, cursorPrefix):
 		return !decode(data, new(cursor))

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/upgrade"
 )
@@ -110,6 +111,8 @@ func (o *Outbox) finish(page string, m *Message, result *Outcome) {
 	o.remove(page)
 	callback := Message{To: o.e.Key, Metadata: m.Metadata, Origin: m.To, Tag: m.Tag}
 	switch {
+	case o.e.Key.Type == protocol.OutcomeType: // see dedup.Pending
+		o.changes = append(o.changes, dedup.CompleteRecord(o.e.State, result.AppCode, result.Text, result.Body, o.now)...)
 	case result.AppCode == 0 && m.ReplyTo != "":
 		callback.Method = m.ReplyTo
 		callback.Body = result.Body

@@ -82,7 +82,7 @@ func (p *Endpoint) notified(e *protocol.Execute, from protocol.Key) {
 		in.sessions = map[protocol.Key]*session{}
 	}
 	s := &session{from: from, id: fmt.Sprint(e.Next.Epoch, e.Seq)}
-	_, s.hasCursor = e.State.Data(cursorPage(from))
+	_, s.hasCursor = e.State.Data(CursorPage(from))
 	s.isVerified = !s.hasCursor
 	in.sessions[from] = s
 	p.schedule(s)
@@ -194,7 +194,7 @@ func (p *Endpoint) deliver(e *protocol.Execute, env Env) *protocol.Executed {
 	if s == nil || s.step == nil || s.step.token != q.Token { // rule 1
 		return fail(e, protocol.AppGone, "the activation of %s that has fetched these messages has ended", e.Key)
 	}
-	t, page := s.step, cursorPage(s.from)
+	t, page := s.step, CursorPage(s.from)
 	c := cursor{From: s.from}
 	data, hasCursor := e.State.Data(page)
 	if hasCursor && !decode(data, &c) {

@@ -55,7 +55,7 @@ func TestUndecodableMessageHoldsUpItsQueue(t *testing.T) {
 		t.Errorf("acknowledged: got %+v, want an error", x)
 	}
 	_, calls, log := runOn(protocol.Request{Method: protocol.ResumeMethod}, queued(2, garbage),
-		protocol.Page{Name: cursorPage(account), Data: garbage})
+		protocol.Page{Name: CursorPage(account), Data: garbage})
 	if len(calls) > 0 || log.undecodable != 2 {
 		t.Errorf("resume: got the calls %+v and %d log lines, want none and 2", calls, log.undecodable)
 	}
@@ -77,7 +77,7 @@ func TestOnlyAnUndecodablePageIsDiscardedByName(t *testing.T) {
 	m := encode(&Message{At: 1, To: account})
 	for name, whole := range map[string][]byte{
 		queued(1, nil).Name: m, due.DelayedPrefix + "0": m, protocol.DeadLetterPrefix + "id": m,
-		due.ReminderPrefix + "tick": encode(new(Reminder)), cursorPage(account): encode(new(cursor)),
+		due.ReminderPrefix + "tick": encode(new(Reminder)), CursorPage(account): encode(new(cursor)),
 	} {
 		x, _, _ := runOn(Discard(shop, name), protocol.Page{Name: name, Data: garbage})
 		if len(x.Changes) != 1 || x.Changes[0].Name != name || !x.Changes[0].Delete {
