@@ -36,9 +36,11 @@ func TestInstallation(t *testing.T) {
 git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit -qm test
 git rev-parse HEAD`))[:12]
 	url := submatches(`git clone https://(\S+)`, fromURL)[0]
-	localGit := []string{"GIT_ALLOW_PROTOCOL=file", "GOPRIVATE=" + url, "GIT_CONFIG_COUNT=1",
-		"GIT_CONFIG_KEY_0=url.file://" + repository + ".insteadOf",
-		"GIT_CONFIG_VALUE_0=https://" + url}
+	// Git may use files only, which Go does not count as secure. Go omits the suffix of the URL.
+	redirect := "url.file://" + repository + ".insteadOf"
+	localGit := []string{"GIT_ALLOW_PROTOCOL=file", "GOINSECURE=" + url, "GOPRIVATE=" + url, "GIT_CONFIG_COUNT=2",
+		"GIT_CONFIG_KEY_0=" + redirect, "GIT_CONFIG_VALUE_0=https://" + url,
+		"GIT_CONFIG_KEY_1=" + redirect, "GIT_CONFIG_VALUE_1=https://" + strings.TrimSuffix(url, ".git")}
 
 	checkVersion := func(t *testing.T, program string) {
 		t.Helper()
