@@ -405,8 +405,8 @@ func problemIn(base, status string, body []byte, modifies bool) *Problem {
 		// of the body shows the reason.
 		return problem("needs-tls", "the API at %s uses TLS, but the request did not", strings.TrimPrefix(base, "http://"))
 	}
-	if strings.HasPrefix(status, "421 ") && bytes.Contains(body, []byte("cluster port")) {
-		return wrongPort(base)
+	if strings.HasPrefix(status, "421 ") { // a cluster port answers so, and says that in the body
+		return wrongPort("%s answered %s: %.200s", base, status, bytes.TrimSpace(body))
 	}
 	if modifies && strings.HasPrefix(status, "5") {
 		return problem("unknown-outcome", "%s answered %s: %.200s", base, status, bytes.TrimSpace(body))
@@ -417,9 +417,9 @@ func problemIn(base, status string, body []byte, modifies bool) *Problem {
 	return problem("internal", "%s answered %s: %.200s", base, status, bytes.TrimSpace(body))
 }
 
-// wrongPort returns the error for an endpoint that is a cluster port.
-func wrongPort(base string) *Problem {
-	p := problem("no-api", "%s is the cluster port of a member, not its HTTP port", base)
+// wrongPort returns the error for an endpoint that is not the HTTP port.
+func wrongPort(format string, args ...any) *Problem {
+	p := problem("no-api", format, args...)
 	p.Hint = "set --http-addr to the HTTP port, which is 8620 by default"
 	return p
 }
@@ -446,14 +446,19 @@ func (c *Client) send(ctx context.Context, method, base, target string, h http.H
 // client certificate was missing or invalid. The request was then not executed.
 func CertificateRefused(err error) bool {
 	var op *net.OpError // package tls has no exported type for alerts over TCP
-	return errors.As(err, &op) && op.Op == "remote error" && strings.Contains(op.Err.Error(), "certificate")
+	return errors.As(err, &op) && op.Op == "remote error" &&
+		slices.ContainsFunc(certificateAlerts, func(alert tls.AlertError) bool { return op.Err.Error() == alert.Error() })
 }
+
+// certificateAlerts are bad_certificate, unsupported_certificate, certificate_revoked, certificate_expired,
+// certificate_unknown, unknown_ca and certificate_required; see RFC 8446, section 6.
+var certificateAlerts = []tls.AlertError{42, 43, 44, 45, 46, 48, 116}
 
 // sendError classifies a transport error: either the request had no effect, or its outcome is
 // unknown.
 func sendError(method, path, base string, err error) error {
 	if transport.IsClusterPort(err) {
-		return wrongPort(base)
+		return wrongPort("%s is the cluster port of a member, not its HTTP port", base)
 	}
 	var op *net.OpError
 	handshakeFailed := CertificateRefused(err) || errors.Is(err, http.ErrSchemeMismatch) ||
