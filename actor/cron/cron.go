@@ -47,12 +47,12 @@ type Job struct {
 
 // State is the stored state of a cron job: its definition, and how many messages it has sent.
 type State struct {
-	Job Job // without its Body
+	Job Job `page:"Job"` // without its Body
 	// Body is that of the job. It may have fields that JSON hides, so watches and listings omit it.
 	Body []byte `json:"-" page:"@hidden:body"`
-	Runs uint64 // messages sent
+	Runs uint64 `page:"Runs"` // messages sent
 	// IsExternal is true unless the program or an operator has set the job. It calls no private method then.
-	IsExternal bool
+	IsExternal bool `page:"IsExternal"`
 }
 
 var (

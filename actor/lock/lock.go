@@ -21,9 +21,9 @@ import (
 
 // State is the state of a lock: a lease with a fencing token.
 type State struct {
-	Holder string
-	Token  uint64 // fencing token of the latest lease; increases with each new one, see actor.Turn.NextToken
-	Until  int64  // expiry as Unix time in milliseconds, on the owner's clock
+	Holder string `page:"Holder"`
+	Token  uint64 `page:"Token"` // fencing token of the latest lease; increases with each new one, see actor.Turn.NextToken
+	Until  int64  `page:"Until"` // expiry as Unix time in milliseconds, on the owner's clock
 }
 
 // Request is the request of Acquire. It asks for a lease of TTL milliseconds, or renews the lease

@@ -14,8 +14,8 @@ import (
 // State is the state of a queue: waiting items, and taken items that are not acknowledged yet.
 // The keys of both maps are the item IDs that Push returned.
 type State struct {
-	Waiting actor.Map[uint64, Item]
-	Taken   actor.Map[uint64, taken]
+	Waiting actor.Map[uint64, Item]  `page:"Waiting"`
+	Taken   actor.Map[uint64, taken] `page:"Taken"`
 }
 
 // Item is an element of a queue.
@@ -25,9 +25,9 @@ type Item struct {
 }
 
 type taken struct {
-	Item  Item
-	Until int64  // acknowledgement deadline as Unix time in milliseconds, on the owner's clock
-	Token uint64 // identifies this delivery
+	Item  Item   `json:"Item"`
+	Until int64  `json:"Until"` // acknowledgement deadline as Unix time in milliseconds, on the owner's clock
+	Token uint64 `json:"Token"` // identifies this delivery
 }
 
 // Delivery is an item that a consumer has taken from the queue with Pull. Acknowledge it with

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -220,6 +221,16 @@ func TestDocumentSuitsGenerators(t *testing.T) {
 	for name := range d.Components.Schemas {
 		if !regexp.MustCompile(`^[A-Z][A-Za-z]+$`).MatchString(name) {
 			t.Errorf("got the name %s, want only words", name)
+		}
+	}
+	// The names follow from those of Go types, also of private ones, and become classes in generated clients.
+	released, err := os.ReadFile("testdata/schemas.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range strings.Fields(string(released)) {
+		if d.Components.Schemas[name] == nil {
+			t.Errorf("got no schema %s, which a release has; keep the name of its Go type", name)
 		}
 	}
 	for ref, want := range map[string]string{
