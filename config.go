@@ -15,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"chainmail/actor"
 	"chainmail/admin"
@@ -397,7 +399,11 @@ func savedID(path string) (string, error) {
 		return "", nil
 	}
 	id, _, _ := strings.Cut(strings.TrimSpace(string(text)), "\n")
-	return strings.TrimSpace(id), err
+	id = strings.TrimSpace(id)
+	if !utf8.ValidString(id) || strings.ContainsFunc(id, unicode.IsControl) {
+		return "", fmt.Errorf("%s is damaged; write the member's ID into it, or set node_id; see: cluster members", path)
+	}
+	return id, err
 }
 
 // advertised returns the address at which other members reach this one. l is the member's listener.

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
-	"math"
 
 	"chainmail/internal/actors/host"
 )
@@ -31,16 +30,7 @@ func (b *Blob) writable() *host.Pages {
 
 func (b *Blob) pages() *host.Pages {
 	p := host.Read(&b.container)
-	if !p.Decoded {
-		p.Header = host.Header{Decoded: true}
-		if h, ok := p.Get(""); ok {
-			n, k := binary.Uvarint(h)
-			if k <= 0 || n > math.MaxInt64 {
-				host.Fail("page %s/ does not contain the size of a blob", p.Field())
-			}
-			p.Size = int64(n)
-		}
-	}
+	p.DecodeBlobHeader()
 	return p
 }
 

@@ -93,7 +93,7 @@ func defineIndex[S any, V MapKey](t *Type[S], x *host.Index, values func(*S) []V
 		}
 		return names
 	}
-	x.Show = func(name string) any { return keyOf[V](name) }
+	x.Show = func(name string) (any, error) { return indexedValue[V](x, name) }
 	x.Parse = func(text string) (string, error) {
 		var v V
 		if reflect.TypeFor[V]().Kind() == reflect.String {
@@ -106,6 +106,15 @@ func defineIndex[S any, V MapKey](t *Type[S], x *host.Index, values func(*S) []V
 	}
 	t.d.DefineIndex(x, values != nil)
 	return &SecondaryIndex[S, V]{t, x}
+}
+
+// indexedValue decodes a value under which the index x has a key.
+func indexedValue[V MapKey](x *host.Index, name string) (V, error) {
+	v, err := keyOf[V](name)
+	if err != nil {
+		err = fmt.Errorf("%w: value in index %s: %w; if its type has changed, give the index a new name", rpc.ErrFailed, x.Name, err)
+	}
+	return v, err
 }
 
 // Hit is a key that a query of an index has found. Its JSON has the names of the HTTP API.
@@ -179,7 +188,8 @@ func (x *SecondaryIndex[S, V]) Range(ctx context.Context, a Asker, from, to V, o
 				return
 			}
 			entry, err := x.entry(a, h, opts)
-			if !yield(Hit[S, V]{Entry: entry, Value: keyOf[V](h.Value), Cursor: h.Cursor}, err) {
+			value, valueErr := indexedValue[V](x.x, h.Value)
+			if !yield(Hit[S, V]{Entry: entry, Value: value, Cursor: h.Cursor}, cmp.Or(err, valueErr)) {
 				return
 			}
 		}

@@ -29,19 +29,7 @@ func indexName(i uint64) string { return string(binary.BigEndian.AppendUint64(ni
 // from the header page, whose name is empty.
 func (l *List[T]) pages() *host.Pages {
 	p := host.Read(&l.container)
-	if !p.Decoded {
-		p.Header = host.Header{Decoded: true}
-		if b, ok := p.Get(""); ok {
-			var n, m int
-			p.Lo, n = binary.Uvarint(b)
-			if n > 0 {
-				p.Hi, m = binary.Uvarint(b[n:])
-			}
-			if n <= 0 || m <= 0 || p.Hi < p.Lo {
-				host.Fail("page %s/ does not contain the bounds of a list", p.Field())
-			}
-		}
-	}
+	p.DecodeListHeader()
 	return p
 }
 
@@ -78,10 +66,11 @@ func (l *List[T]) At(i uint64) (v T, ok bool) {
 		return v, false
 	}
 	b, ok := p.Get(indexName(i))
-	if ok {
-		p.Decode(b, &v)
+	if !ok { // otherwise a queue would seem empty for ever
+		host.Fail("list %s lacks its element %d; restore the key from a snapshot, or delete it", p.Field(), i)
 	}
-	return v, ok
+	p.Decode(b, &v)
+	return v, true
 }
 
 // Set replaces the element with index i, and reports whether it exists.

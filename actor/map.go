@@ -2,6 +2,7 @@ package actor
 
 import (
 	"encoding/binary"
+	"fmt"
 	"iter"
 	"reflect"
 
@@ -87,9 +88,13 @@ func (m *Map[K, V]) entries(first func(*host.Names) (string, bool), next func(*h
 		p := host.Read(&m.container)
 		for name, ok := first(p.Names()); ok; name, ok = next(p.Names(), name) {
 			if b, there := p.Get(name); there {
+				k, err := keyOf[K](name)
+				if err != nil {
+					host.Fail("key in map %s: %v; if its type has changed, convert it with Options.Migrate", p.Field(), err)
+				}
 				var v V
 				p.Decode(b, &v)
-				if !yield(keyOf[K](name), v) {
+				if !yield(k, v) {
 					return
 				}
 			}
@@ -118,18 +123,23 @@ func nameOf[K MapKey](k K) string {
 	return string(binary.BigEndian.AppendUint64(nil, v.Uint()))
 }
 
-func keyOf[K MapKey](name string) K {
-	var k K
+// keyOf is the inverse of nameOf. It fails if name was written for another type, whose value K
+// cannot hold.
+func keyOf[K MapKey](name string) (k K, _ error) {
 	v := reflect.ValueOf(&k).Elem()
-	switch {
-	case v.Kind() == reflect.String:
+	if v.Kind() == reflect.String {
 		v.SetString(name)
-	case len(name) != 8:
-		host.Fail("page named %s does not belong to a map with numbers as keys", name)
-	case v.CanInt():
-		v.SetInt(int64(binary.BigEndian.Uint64([]byte(name)) ^ 1<<63))
-	default:
-		v.SetUint(binary.BigEndian.Uint64([]byte(name)))
+		return k, nil
 	}
-	return k
+	if len(name) == 8 {
+		switch n := binary.BigEndian.Uint64([]byte(name)); {
+		case v.CanInt() && !v.OverflowInt(int64(n^1<<63)):
+			v.SetInt(int64(n ^ 1<<63))
+			return k, nil
+		case v.CanUint() && !v.OverflowUint(n):
+			v.SetUint(n)
+			return k, nil
+		}
+	}
+	return k, fmt.Errorf("%q is not the encoding of a number of the type %s", name, v.Kind())
 }

@@ -44,10 +44,10 @@ func actorsGetCmd(c *cli) *cobra.Command {
 func printState(w io.Writer, state api.State) {
 	fmt.Fprintln(w, "FIELD\tVALUE")
 	for _, f := range state.Fields {
-		switch f.Container {
-		case "":
+		switch {
+		case f.Container == "" || f.Error != "":
 			fmt.Fprintf(w, "%s\t%s\n", f.Name, decodedText(f.Decoded))
-		case "blob":
+		case f.Container == "blob":
 			fmt.Fprintf(w, "%s\tblob of %s, in base64 by offset\n", f.Name, plural.Of(int(f.Len), "byte", "bytes"))
 		default:
 			fmt.Fprintf(w, "%s\t%s of %s\n", f.Name, f.Container, plural.Of(int(f.Len), "entry", "entries"))

@@ -45,7 +45,7 @@ func NewFeed[S any](name string, source *actor.Type[S], o Options) *Topic[Change
 // NewKVFeed defines a topic that is the change feed of the built-in type kv; see NewFeed. No value
 // is omitted for its size.
 func NewKVFeed(name string, o Options) *Topic[Change[[]byte]] {
-	return newFeed(name, kinds.KV, o, func(pages map[string][]byte) ([]byte, error) { return kinds.ValueIn(pages), nil })
+	return newFeed(name, kinds.KV, o, kinds.ValueIn)
 }
 
 // NewCounterFeed defines a topic that is the change feed of the built-in type counter; see

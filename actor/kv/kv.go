@@ -59,7 +59,10 @@ func (c Client) CompareAndSwap(ctx context.Context, key, expect string, value []
 // Delete removes the value of a key and reports whether there was one.
 func (c Client) Delete(ctx context.Context, key string, opts ...rpc.Option) (bool, error) {
 	r, err := calls.Builtin(ctx, c.a, kinds.KV, key, kinds.Delete, nil, opts)
-	return err == nil && len(r.Body) == 1 && r.Body[0] == 1, err
+	if err != nil {
+		return false, err
+	}
+	return kinds.ParseBool(r.Body)
 }
 
 // Watch follows the current value of a key. It behaves like actor.Type.Watch.
@@ -72,4 +75,7 @@ func (c Client) WatchAll(ctx context.Context, prefix string, opts ...rpc.WatchOp
 	return calls.Decode(calls.WatchAll(ctx, calls.Of(c.a), kinds.KV, prefix, nil), valueIn, opts)
 }
 
-func valueIn(pages map[string][]byte) ([]byte, error) { return bytes.Clone(kinds.ValueIn(pages)), nil }
+func valueIn(pages map[string][]byte) ([]byte, error) {
+	value, err := kinds.ValueIn(pages)
+	return bytes.Clone(value), err
+}

@@ -180,7 +180,8 @@ func TestListWithoutTheOwner(t *testing.T) {
 		}
 		ctx, done := context.WithTimeout(t.Context(), time.Minute)
 		defer done()
-		if all, err := listed(ctx, c.Node(0), "kv", 1); err != nil || string(kinds.ValueIn(all[key])) != "new" {
+		all, err := listed(ctx, c.Node(0), "kv", 1)
+		if value, _ := kinds.ValueIn(all[key]); err != nil || string(value) != "new" {
 			t.Errorf("the list has %q: %v", all, err)
 		}
 	})

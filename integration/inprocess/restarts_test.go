@@ -400,3 +400,20 @@ func TestEmptyFileOfID(t *testing.T) {
 		t.Errorf("the id was %q, and is now %q", first.ID(), again.ID())
 	}
 }
+
+// With another ID, the member would not find its own data.
+func TestDamagedFileOfIDIsRefused(t *testing.T) {
+	c := chainmail.Config{DataDir: t.TempDir(), BindAddr: "127.0.0.1:0"}
+	for _, text := range []string{"\x00\x00\x00\x00", "n-\xff\n"} {
+		if err := os.WriteFile(filepath.Join(c.DataDir, "node-id"), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		n, err := chainmail.Start(t.Context(), c)
+		if err == nil {
+			t.Cleanup(func() { n.Close() })
+		}
+		if err == nil || !strings.Contains(err.Error(), "node-id is damaged") {
+			t.Errorf("%q: got %v, want an error that names the file", text, err)
+		}
+	}
+}

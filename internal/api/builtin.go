@@ -155,7 +155,8 @@ var methods = map[string]map[string]method{
 		kinds.Put: {false, reflect.TypeFor[Content](), reflect.TypeFor[writeResult](), put, stamped},
 		kinds.CAS: {false, reflect.TypeFor[expectedValue](), reflect.TypeFor[writeResult](), cas, stamped},
 		kinds.Delete: {false, reflect.TypeFor[actor.None](), reflect.TypeFor[Deleted](), none, func(a rpc.Result) (any, error) {
-			return Deleted{len(a.Body) == 1 && a.Body[0] == 1}, nil
+			existed, err := kinds.ParseBool(a.Body)
+			return Deleted{existed}, err
 		}},
 	},
 	kinds.Counter: {

@@ -76,8 +76,13 @@ func (h *actorHandlers) find(ctx context.Context, r *http.Request, _ NoBody) (Hi
 			break
 		}
 		hit := Hit{Name: MakeName(x.Key), Stamp: x.Stamp}
-		hit.Indexed, _ = json.Marshal(q.Index.Show(x.Value)) // a string or an integer
-		hit.Value, err = h.types.itemValue(typ, x.Pages)
+		if indexed, showErr := q.Index.Show(x.Value); showErr != nil {
+			hit.Indexed = json.RawMessage("null")
+			err = showErr
+		} else {
+			hit.Indexed, _ = json.Marshal(indexed) // a string or an integer
+			hit.Value, err = h.types.itemValue(typ, x.Pages)
+		}
 		if err != nil { // it must not hide the other hits
 			hit.Value = json.RawMessage("null")
 			hit.Error = err.Error()

@@ -139,7 +139,8 @@ func makeStateField(f *host.ShownField, after string, limit int) StateField {
 	if f.Container == "" {
 		return StateField{Name: f.Name, Decoded: makeDecoded(f.Value())}
 	}
-	out := StateField{Name: f.Name, Container: f.Container, Len: f.Len()}
+	n, err := f.Len()
+	out := StateField{Name: f.Name, Container: f.Container, Len: n, Decoded: makeDecoded(nil, err)}
 	last := ""
 	for e, err := range f.Entries(after) {
 		if len(out.Entries) == limit {

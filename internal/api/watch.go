@@ -71,6 +71,9 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 			out := Watched{MakeName(e.Key), json.RawMessage("null")}
 			if err == nil && len(e.State) > 0 {
 				out.Value, err = h.types.itemValue(typ, e.State)
+				if err != nil { // it ends the watch of a whole prefix, so the operator needs the key
+					err = fmt.Errorf("key %q: %w", e.Key, err)
+				}
 			}
 			if !yield(out.event(), cmp.Or(context.Cause(ctx), err)) {
 				return

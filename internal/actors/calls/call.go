@@ -147,10 +147,10 @@ func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, o k
 	c.ReadOnly = o.DryRun
 	c.Idempotent = !o.DryRun
 	r, err := s.Do(ctx, c)
-	if err != nil || len(r.Body) != 1 {
+	if err != nil {
 		return 0, err
 	}
-	return kinds.Restored(r.Body[0]), nil
+	return kinds.ParseRestored(r.Body)
 }
 
 // Handler represents a running actor handler to the calls that it makes, so that they can detect

@@ -41,8 +41,18 @@ func AppendMetadata(dst []byte, pairs map[string]string) []byte {
 	return dst
 }
 
-// ParseMetadata decodes metadata, and returns nil if there is none. The input is untrusted: if it is
-// malformed, ParseMetadata returns the pairs before the error.
+// isWholeMetadata reports whether s is an encoding of metadata.
+func isWholeMetadata(s string) bool {
+	r := binenc.NewReader([]byte(s))
+	for r.More() {
+		r.Bytes()
+		r.Bytes()
+	}
+	return r.Whole()
+}
+
+// ParseMetadata decodes metadata, and returns nil if there is none. Caller.Validate refuses a call
+// whose metadata is malformed. For such input, ParseMetadata returns the pairs before the error.
 func ParseMetadata(s string) (out map[string]string) {
 	for r := binenc.NewReader([]byte(s)); r.More(); {
 		name, value := r.Text(), r.Text()

@@ -91,6 +91,8 @@ func (x *Caller) Validate(c *Call) error {
 		return bad("a message of %d bytes; at most %d are allowed", size, maximum)
 	case len(c.Metadata) > protocol.MaxMetadataBytes:
 		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), protocol.MaxMetadataBytes)
+	case !isWholeMetadata(c.Metadata):
+		return bad("metadata of %d bytes cannot be decoded; set it with actor.WithMetadata", len(c.Metadata))
 	case len(c.RequestID+c.IdempotencyKey) > dedup.MaxIdempotencyKeyBytes:
 		return bad("an idempotency key of %d bytes; at most %d are allowed",
 			len(c.RequestID+c.IdempotencyKey), dedup.MaxIdempotencyKeyBytes)

@@ -109,11 +109,11 @@ func (x Expiry) Change() protocol.Change {
 // RenewExpiry restarts a key's TTL as part of a write. It appends to changes the page change that
 // makes the key expire after ttl, or never if ttl is 0.
 func RenewExpiry(changes []protocol.Change, state protocol.Pages, ttl time.Duration, now func() Wall) []protocol.Change {
-	switch {
+	switch _, isStored := state.Data(protocol.ExpiryPage); {
 	case Deletes(changes):
 	case ttl > 0:
 		return append(changes, Expiry{At: now().Add(ttl)}.Change())
-	case ExpiryOf(state).At != 0:
+	case isStored: // even if it cannot be decoded
 		return append(changes, Expiry{}.Change())
 	}
 	return changes

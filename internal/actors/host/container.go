@@ -1,7 +1,6 @@
 package host
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"reflect"
@@ -109,9 +108,9 @@ func attach(c anyContainer, p *Pages) {
 func copyEntries(c anyContainer, dst, src *Pages) {
 	layout := c.layout()
 	if layout == blobLayout { // outside a state, a Blob has a higher limit
-		header, _ := src.Get("")
-		if size, _ := binary.Uvarint(header); size > uint64(dst.MaxBytes()) {
-			Fail("field %s: a blob would have %d bytes; at most %d are allowed", dst.Field(), size, dst.MaxBytes())
+		src.DecodeBlobHeader()
+		if src.Size > dst.MaxBytes() {
+			Fail("field %s: a blob would have %d bytes; at most %d are allowed", dst.Field(), src.Size, dst.MaxBytes())
 		}
 	}
 	elem := c.elem()

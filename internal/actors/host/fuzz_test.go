@@ -249,8 +249,9 @@ func FuzzIndexQuery(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		index := d.Index("n")
 		if value, err := index.Parse(text); err == nil {
-			if again, err := index.Parse(fmt.Sprint(index.Show(value))); again != value || err != nil {
-				t.Errorf("%q is shown as %v: %v", text, index.Show(value), err)
+			shown, showErr := index.Show(value)
+			if again, err := index.Parse(fmt.Sprint(shown)); again != value || err != nil || showErr != nil {
+				t.Errorf("%q is shown as %v: %v, %v", text, shown, showErr, err)
 			}
 		}
 		if _, err := d.Count(t.Context(), calls.Via(noopSender{}), host.FindQuery{Index: index, Cursor: text}); err == nil {

@@ -20,7 +20,7 @@ type Index struct {
 	IsUnique bool
 	Values   func(state any) []string
 	Parse    func(text string) (value string, err error) // for callers that are not Go programs
-	Show     func(value string) any                      // the inverse of Parse
+	Show     func(value string) (any, error)             // the inverse of Parse
 }
 
 const (

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -266,6 +267,10 @@ func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *protocol.Execut
 // load decodes the stored state. It returns the changes with which Migrate has converted it, if any.
 func (i *instance) load(e *protocol.Execute) (st *state, changes []protocol.Change, _ error) {
 	err := i.protected("load", func() (err error) {
+		_, err = kinds.LastToken(e.State)
+		if err = cmp.Or(err, kinds.CheckExpiry(e.State)); err != nil {
+			return err
+		}
 		st, changes, err = i.d.loadAndMigrate(e.Key, e.State)
 		return err
 	})

@@ -66,18 +66,24 @@ func (s *state) dropIncompatible(was *state) {
 	}
 }
 
+// schemaVersionIn returns the schema version of a state, given as its pages by name.
+func schemaVersionIn(pages map[string][]byte) (int, error) {
+	data, isStored := pages[schemaPage]
+	return kinds.SchemaVersion(data, isStored)
+}
+
 // IsNewer reports whether a state, given as its pages by name, has a later schema version than d.
 func (d *Type) IsNewer(pages map[string][]byte) bool {
-	schemaVersion, _ := strconv.Atoi(string(pages[schemaPage]))
-	return schemaVersion > d.SchemaVersion
+	stored, err := schemaVersionIn(pages)
+	return err == nil && stored > d.SchemaVersion
 }
 
 // AsOwnVersion relabels a state of a later schema version with the version of d, for a reader, if that
 // version has kept all fields of d. Otherwise it returns pages. So a program can still read while its
 // successor is rolled out, and never decodes a field that is gone as zero.
 func (d *Type) AsOwnVersion(p *membership.Placement, pages map[string][]byte) map[string][]byte {
-	stored, _ := strconv.Atoi(string(pages[schemaPage]))
-	if stored <= d.SchemaVersion || !membership.KeepsFields(p, d.Name, stored, d.stateFields()) {
+	stored, err := schemaVersionIn(pages)
+	if err != nil || stored <= d.SchemaVersion || !membership.KeepsFields(p, d.Name, stored, d.stateFields()) {
 		return pages
 	}
 	pages = maps.Clone(pages)
@@ -93,15 +99,18 @@ func (d *Type) IsOld(pages map[string][]byte) bool {
 
 // isOld reports whether a state exists and has an earlier schema version than d.
 func (d *Type) isOld(pages protocol.Pages) bool {
-	return pages.HasState() && kinds.SchemaVersion(pages) < d.SchemaVersion
+	stored, err := kinds.SchemaVersion(pages.Data(schemaPage))
+	return err == nil && pages.HasState() && stored < d.SchemaVersion
 }
 
 // loadAndMigrate decodes a state from its pages, and migrates it if it has an earlier schema
 // version. It returns the page changes of the migration, or nil if none was needed. A later schema
 // version is an error.
 func (d *Type) loadAndMigrate(k protocol.Key, base protocol.Pages) (*state, []protocol.Change, error) {
-	have := kinds.SchemaVersion(base)
+	have, err := kinds.SchemaVersion(base.Data(schemaPage))
 	switch {
+	case err != nil: // at version 0, Migrate would convert the state a second time
+		return nil, nil, err
 	case have > d.SchemaVersion:
 		return nil, nil, protocol.Errorf(protocol.AppNewerSchema, "%s is stored in schema version %d, "+
 			"and this member's program knows only schema version %d: "+

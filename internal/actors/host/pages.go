@@ -29,15 +29,6 @@ type Pages struct {
 	Header
 }
 
-// Header holds the bounds of a List or the size of a Blob, decoded from its page with the empty
-// name. It is stored in Pages rather than in the container, so that a copy of the container sees
-// later changes.
-type Header struct {
-	Decoded bool   // the other fields are valid
-	Lo, Hi  uint64 // numbers of the elements of a List: Lo to Hi-1
-	Size    int64  // of a Blob
-}
-
 // detachedPages returns in-memory storage for a Map, List or Blob that does not belong to an
 // actor. elem is the type of its values, or nil for bytes.
 func detachedPages(elem reflect.Type) *Pages {

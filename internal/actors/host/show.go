@@ -42,6 +42,13 @@ func (d *Type) ShownTypes(yield func(string, reflect.Type) bool) {
 // ShowState renders a key's pages as a JSON object: fields with their values, and containers with
 // the number of their pages.
 func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
+	if d.IsOld(pages) { // if Migrate fails, ShowFields has wrong zeros, of which JSON cannot warn
+		converted, err := d.migratedPages(pages)
+		if err != nil {
+			return nil, err
+		}
+		pages = converted
+	}
 	fields, err := d.ShowFields(pages)
 	if err != nil {
 		return nil, err
@@ -75,6 +82,9 @@ type ShownField struct {
 // ShowFields returns the fields of the state in pages, in the order of their declaration. The tag
 // json renames or hides a field; its options do not apply.
 func (d *Type) ShowFields(pages map[string][]byte) (fields []ShownField, _ error) {
+	if _, err := schemaVersionIn(pages); err != nil {
+		return nil, err
+	}
 	if d.IsNewer(pages) { // the fields may have changed their meaning
 		return nil, protocol.Errorf(protocol.AppNewerSchema, "the state has schema version %s of type %s, and this program "+
 			"knows only schema version %d; ask a member with the later program",
@@ -108,10 +118,16 @@ func (d *Type) shownField(f field, pages map[string][]byte) ShownField {
 // use of that entry would panic. The type must not need a migration of its entries.
 func (d *Type) ReadAll(pages map[string][]byte) (any, error) {
 	for _, f := range d.plan {
-		if !f.isContainer || f.elem == nil { // a blob has plain bytes
+		if !f.isContainer {
 			continue
 		}
 		x := d.shownField(f, pages)
+		if _, err := x.Len(); err != nil {
+			return nil, err
+		}
+		if f.elem == nil { // a blob has plain bytes
+			continue
+		}
 		for _, name := range x.entryNames() {
 			if _, err := x.decodePage(name, f.elem); err != nil {
 				return nil, err
@@ -126,13 +142,22 @@ func (f *ShownField) Value() (json.RawMessage, error) {
 	return f.showPage(f.field.name, f.d.State.FieldByIndex(f.field.index).Type)
 }
 
-// Len returns the number of entries of a map or a list, or the bytes of a blob.
-func (f *ShownField) Len() int64 {
-	if f.layout == blobLayout {
-		size, _ := binary.Uvarint(f.pages[f.prefix()])
-		return int64(size)
+// Len returns the number of entries of a map or a list, or the bytes of a blob. It fails if the header of
+// a list or a blob cannot be decoded, or if a list lacks elements.
+func (f *ShownField) Len() (int64, error) {
+	entries := int64(len(f.entryNames()))
+	if f.layout != blobLayout && f.layout != listLayout {
+		return entries, nil
 	}
-	return int64(len(f.entryNames()))
+	data, isStored := f.pages[f.prefix()]
+	h, err := parseHeader(f.layout, f.prefix(), data, isStored)
+	switch {
+	case f.layout == blobLayout:
+		return h.Size, err
+	case err == nil && uint64(entries) < h.Hi-h.Lo:
+		err = kinds.Undecodable(f.prefix(), "the bounds of the stored elements")
+	}
+	return entries, err
 }
 
 // ShownEntry is an entry of a container.

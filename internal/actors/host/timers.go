@@ -86,8 +86,11 @@ func (i *instance) fireTimer(c calls.Call) {
 // Such a message could otherwise create a deleted key again, or act on a timeout that was extended.
 func (i *instance) runTimer(e *protocol.Execute) *protocol.Executed {
 	r := binenc.NewReader(e.Body)
-	t := i.timers[r.Text()]
-	if t == nil || t.id != r.Number() {
+	name, id := r.Text(), r.Number()
+	if r.Bad() {
+		return failed(e, protocol.Errorf(protocol.AppInvalid, "cannot decode %d bytes as a timer of %s", len(e.Body), i.key))
+	}
+	if t := i.timers[name]; t == nil || t.id != id {
 		// The message may have started this activation. The core then sends no TouchMethod, which
 		// would resume the background work.
 		if protocol.IsActive(e.State) && !e.IsReadOnly {

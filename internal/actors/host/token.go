@@ -25,4 +25,7 @@ func (t *Turn) LastToken() (token uint64) {
 	return token
 }
 
-func (t *Turn) lastToken() uint64 { return max(t.token, kinds.LastToken(t.i.st.base)) }
+func (t *Turn) lastToken() uint64 {
+	stored, _ := kinds.LastToken(t.i.st.base) // instance.load has checked it
+	return max(t.token, stored)
+}

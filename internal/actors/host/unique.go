@@ -33,7 +33,10 @@ import (
 
 // claim records which key holds one value of a unique index. It is the state of a key of the type
 // TYPE.unique, whose name is that of the index, a slash and the value.
-type claim struct{ Holder, Token string }
+type claim struct {
+	Holder string `page:"Holder"`
+	Token  string `page:"Token"`
+}
 
 const (
 	claimMethod   = "@claim"   // body: a key, and the token to replace; answer: the claim
@@ -72,12 +75,16 @@ func newClaimType(of *Type) *Type {
 		Current(ctx).Delete()
 		return nil
 	})
-	d.DefineInternal(claimMethod, nil).Handle = func(ctx context.Context, state any, body []byte) (_ []byte, err error) {
+	d.DefineInternal(claimMethod, nil).Handle = func(ctx context.Context, state any, body []byte) ([]byte, error) {
 		c := state.(*claim)
+		want, err := parseClaim(body)
+		if err != nil {
+			return nil, err
+		}
 		// Another key may take over only with the current token, which it sends after the holder has
 		// denied having the value. Each write sets a new token, so an older denial or release cannot
 		// undo it.
-		if want := parseClaim(body); c.Holder == "" || c.Holder == want.Holder || c.Token == want.Token {
+		if c.Holder == "" || c.Holder == want.Holder || c.Token == want.Token {
 			*c, err = claim{want.Holder, strconv.FormatUint(rand.Uint64(), 36)}, verifyLater(ctx)
 		}
 		return c.encode(), err
@@ -87,9 +94,14 @@ func newClaimType(of *Type) *Type {
 
 func (c claim) encode() []byte { return binenc.Append(binenc.Append(nil, c.Holder), c.Token) }
 
-func parseClaim(b []byte) claim {
+func parseClaim(b []byte) (claim, error) {
 	r := binenc.NewReader(b)
-	return claim{r.Text(), r.Text()}
+	c := claim{r.Text(), r.Text()}
+	if r.Bad() {
+		return claim{}, protocol.Errorf(protocol.AppFailed, "cannot decode %d bytes as the claim of a unique value; "+
+			"do the members run the same version?", len(b))
+	}
+	return c, nil
 }
 
 func claimName(index, value string) string { return index + "/" + value }
@@ -113,7 +125,10 @@ func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byt
 		if err != nil {
 			return nil, err
 		}
-		have := parseClaim(b)
+		have, err := parseClaim(b)
+		if err != nil {
+			return nil, err
+		}
 		if have.Holder == want.Holder {
 			return []byte(have.Token), nil
 		}
@@ -142,7 +157,10 @@ func (i *instance) askHolder(ctx context.Context, holder protocol.Key, name stri
 	defer done()
 	b, err := i.askInternal(ctx, calls.Call{Request: protocol.Request{Key: holder, Method: holdsMethod,
 		Body: []byte(name)}, ReadOnly: true})
-	return len(b) != 1 || b[0] == 1, err
+	if err != nil {
+		return false, err
+	}
+	return kinds.ParseBool(b)
 }
 
 // askInternal calls another key during a turn, to claim or check a value of a unique index. The
@@ -172,7 +190,9 @@ func (i *instance) runHolds(e *protocol.Execute) *protocol.Executed {
 	token, hasPage := e.State.Data(protocol.TermPrefix + protocol.Term(name, value))
 	holds := hasPage && string(token) != protocol.DuplicateToken
 	if index := i.d.Index(name); !hasPage && index != nil && protocol.IndexSetOf(e.State).IsMissing(name) {
-		values, _ := i.storedValues(e, index) // the key is not indexed yet, so its state decides
+		// The key is not indexed yet, so its state decides. If that cannot be loaded, the index reports the
+		// key as failed. An error here would fail the writes of other keys.
+		values, _ := i.storedValues(e, index)
 		holds = slices.Contains(values, value)
 	}
 	x := e.Outcome()

@@ -48,6 +48,9 @@ func kv(state protocol.Pages, method string, body []byte) ([]byte, []protocol.Ch
 	if method == Put {
 		return kvPut(body)
 	}
+	if err := CheckExpiry(state); err != nil && method != Delete { // Put and Delete repair the key
+		return nil, nil, err
+	}
 	p, ok := state.Get(valuePage)
 	switch method {
 	case Get:
@@ -156,8 +159,22 @@ func AppendValue(dst []byte, s protocol.Stamp, value []byte) []byte {
 // set it.
 func ParseValue(b []byte) (stamp string, value []byte, err error) { return ParseCAS(b) }
 
+// ParseBool decodes an answer of one byte, such as that to a delete of a kv key.
+func ParseBool(b []byte) (bool, error) {
+	if len(b) != 1 || b[0] > 1 {
+		return false, protocol.Errorf(protocol.AppInvalid, "cannot decode an answer of %d bytes as yes or no", len(b))
+	}
+	return b[0] == 1, nil
+}
+
 // ValueIn returns the value in the pages of a kv key.
-func ValueIn(pages map[string][]byte) []byte { return pages[valuePage] }
+func ValueIn(pages map[string][]byte) ([]byte, error) {
+	value, isStored := pages[valuePage]
+	if !isStored {
+		return nil, Undecodable(valuePage, "a value")
+	}
+	return value, nil
+}
 
 // SumIn returns the current value of a counter, given the pages of its key.
 func SumIn(pages map[string][]byte) (int64, error) { return ParseInt(pages[countPage]) }
@@ -180,4 +197,17 @@ func ParseStamp(text string) (s protocol.Stamp, err error) {
 			"%q is not a stamp; a stamp is written version.number.sequence@member", text)
 	}
 	return s, nil
+}
+
+// Undecodable returns the error for a stored page that does not contain what it should.
+func Undecodable(page, what string) error {
+	return protocol.Errorf(protocol.AppFailed, "page %s does not contain %s; restore the key from a snapshot, or delete it", page, what)
+}
+
+// CheckExpiry returns an error if a key's expiry cannot be decoded. The key would outlive its TTL.
+func CheckExpiry(state protocol.Pages) error {
+	if data, isStored := state.Data(protocol.ExpiryPage); isStored && len(data) < 8 {
+		return Undecodable(protocol.ExpiryPage, "a time")
+	}
+	return nil
 }

@@ -24,6 +24,14 @@ const (
 	Skipped                     // it is derived from other keys, and is rebuilt when they are restored
 )
 
+// ParseRestored decodes the answer to a restore.
+func ParseRestored(b []byte) (Restored, error) {
+	if len(b) != 1 || Restored(b[0]) < Written || Restored(b[0]) > Skipped {
+		return 0, fmt.Errorf("cannot decode an answer of %d bytes as the result of a restore", len(b))
+	}
+	return Restored(b[0]), nil
+}
+
 // RestoreOptions say what a restore may do. The zero value restores only keys that have no state.
 type RestoreOptions struct {
 	Overwrite bool `json:"overwrite,omitempty"` // also replace a state that differs
@@ -68,12 +76,14 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 	outcomes := missingOutcomes(e.State, pages)
 	pages = slices.DeleteFunc(pages, func(p protocol.Page) bool { return IsIndexPage(p.Name) || protocol.IsOutcomePage(p.Name) })
 	saved := protocol.NewPages(pages)
-	if have := SchemaVersion(saved); have > maxVersion {
+	// Pages that cannot be decoded are restored as they are. Only the calls of their key fail.
+	if have, _ := SchemaVersion(saved.Data(SchemaPage)); have > maxVersion {
 		x.AppCode, x.Text = protocol.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, "+
 			"and the members have version %d; upgrade them first", e.Key, have, maxVersion)
 		return x
 	}
 	hasMessages := slices.ContainsFunc(e.State.All(), isMessagePage)
+	lastToken, tokenErr := LastToken(e.State)
 	done := func(what Restored) *protocol.Executed {
 		x.Body = []byte{byte(what)}
 		if !isDryRun {
@@ -101,7 +111,7 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 			x.Body[0] = byte(Written)
 		}
 		return x
-	case isEqual(e.State, pages, overwrite):
+	case tokenErr == nil && isEqual(e.State, pages, overwrite): // isEqual ignores a token that needs repair
 		return done(Same)
 	case !overwrite && (e.State.HasState() || hasMessages && !saved.HasState()):
 		// If neither has a state, only the messages differ, and the key's own are the newer ones.
@@ -132,8 +142,8 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 		x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Data: p.Data})
 	}
 	// Otherwise the actor would issue the same fencing tokens again.
-	if last := LastToken(e.State); last > LastToken(saved) {
-		x.Changes = append(x.Changes, TokenChange(last))
+	if savedToken, _ := LastToken(saved); lastToken > savedToken {
+		x.Changes = append(x.Changes, TokenChange(lastToken))
 	}
 	return done(Written)
 }
@@ -194,10 +204,14 @@ func isEqual(state protocol.Pages, pages []protocol.Page, isExact bool) bool {
 const tokenPage = "@token"
 
 // LastToken returns the last fencing token that an actor has issued, or 0.
-func LastToken(state protocol.Pages) uint64 {
-	data, _ := state.Data(tokenPage)
-	token, _ := binary.Uvarint(data)
-	return token
+func LastToken(state protocol.Pages) (uint64, error) {
+	data, isStored := state.Data(tokenPage)
+	r := binenc.NewReader(data)
+	token := r.Number()
+	if isStored && !r.Whole() {
+		return 0, Undecodable(tokenPage, "a fencing token")
+	}
+	return token, nil
 }
 
 // TokenChange returns the page change that stores token as the last fencing token that an actor

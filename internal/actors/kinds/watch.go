@@ -90,11 +90,17 @@ func ParseWatchedState(b []byte) (WatchedState, error) {
 // the key exists whatever its value is.
 const SchemaPage = "@schema"
 
-// SchemaVersion returns the schema version in which a state is stored.
-func SchemaVersion(state protocol.Pages) int {
-	data, _ := state.Data(SchemaPage)
-	n, _ := strconv.Atoi(string(data))
-	return n
+// SchemaVersion returns the schema version in which a state is stored. data and isStored are the result
+// of looking up its SchemaPage.
+func SchemaVersion(data []byte, isStored bool) (int, error) {
+	if !isStored {
+		return 0, nil
+	}
+	n, err := strconv.Atoi(string(data))
+	if err != nil || n < 0 {
+		return 0, Undecodable(SchemaPage, "a schema version")
+	}
+	return n, nil
 }
 
 // IsWatchedPage reports whether watchers of a key see the named page. They see the actor's own

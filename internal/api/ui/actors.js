@@ -169,7 +169,8 @@ function Container({ first, statePath }) {
   const row = e => [showKey(encodeKey(e)), html`<${Value} value=${e.value} error=${e.error} />`];
   const { len = 0, next } = page.data ?? { len: first.len };
   return html`
-    ${first.container} of ${isBlob ? count(len, "byte", "bytes") : count(len, "entry", "entries")}
+    ${first.error ? html`<${Value} error=${first.error} />`
+      : `${first.container} of ${isBlob ? count(len, "byte", "bytes") : count(len, "entry", "entries")}`}
     <${Loaded} of=${page}>${({ entries }) => entries && html`
       <${Table} columns=${columns} rows=${entries.map(row)} />`}
     <//>
