@@ -25,6 +25,12 @@ import (
 // exit code.
 func run(t *testing.T, c *cluster, args ...string) (out, talk string, code int) {
 	t.Helper()
+	return runProgram(t, binary, c, args...)
+}
+
+// runProgram is like run, for another program.
+func runProgram(t *testing.T, binary string, c *cluster, args ...string) (out, talk string, code int) {
+	t.Helper()
 	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
 	if c != nil {

@@ -72,7 +72,7 @@ func TestTransfersConserveMoney(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newer, network, settings := build(t, "..", "./integration/internal/member/later"), newNetns(t, 4),
+	newer, network, settings := buildLater(t), newNetns(t, 4),
 		process.Settings{Store: chainmail.StorePebble}
 	c := startClusterWith(t, older, 3, settings, network.place)
 	var accepted, unknown atomic.Int64

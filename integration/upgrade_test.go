@@ -6,6 +6,7 @@ import (
 	"io"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -19,7 +20,7 @@ import (
 // TestUpgrade replaces the programs of a release's cluster, member by member and under load: by the
 // present one, back to the release, and forward again. Then it finalizes the upgrade. No caller sees
 // an error, nor does a Go client that was built at the release. If the cluster version has risen, the
-// release does not start any more, and says which program to start.
+// release refuses a new snapshot, does not start any more, and says which program to start.
 func TestUpgrade(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
@@ -34,7 +35,7 @@ func TestUpgrade(t *testing.T) {
 			older, caller := build(t, source, member), build(t, source, member+"/caller")
 			t.Run("present", func(t *testing.T) { testUpgrade(t, older, caller, build(t, "..", member), newest) })
 			// The present code may have no new cluster version, but this program always has one.
-			t.Run("later", func(t *testing.T) { testUpgrade(t, older, caller, build(t, "..", member+"/later"), newest+1) })
+			t.Run("later", func(t *testing.T) { testUpgrade(t, older, caller, buildLater(t), newest+1) })
 		})
 	}
 }
@@ -60,6 +61,9 @@ func testUpgrade(t *testing.T, older, caller, newer string, newest int) {
 	// The restarts after finalizing read what the new cluster version has stored.
 	finalize := func(m *process.Member) {
 		if m == c.members[0] {
+			if n := c.countLaterFields(); n > 0 {
+				t.Errorf("got %d messages with the later field before the upgrade is final, want none", n)
+			}
 			expect(t, c.cluster, 0, fmt.Sprintf("cluster version %d,", released), "upgrade", "status")
 			expect(t, c.cluster, 0, fmt.Sprintf("cluster version %d, the newest", newest), "upgrade", "finalize", "--yes")
 		}
@@ -68,6 +72,12 @@ func testUpgrade(t *testing.T, older, caller, newer string, newest int) {
 	c.rollingRestart(with(newer), with(older), with(newer), finalize)
 	client.awaitRounds()
 	client.finish()
+	if newest > upgrade.Supported().Newest && c.countLaterFields() == 0 {
+		t.Error("got no message with the later field after the upgrade is final")
+	}
+	if newest > released {
+		c.checkRefusesSnapshot(older, newer)
+	}
 
 	m := c.members[2]
 	restartWith(older, m)
@@ -79,7 +89,7 @@ func testUpgrade(t *testing.T, older, caller, newer string, newest int) {
 		t.Errorf("the older program of %s has not failed: %v", m.ID, err)
 	}
 	advice := func(text string) bool { return len(logLines(t, m, text)) > 0 }
-	if !advice("start the version of this program that wrote it") && !advice("start it with the program that member") &&
+	if !advice("the version of this program that wrote it") && !advice("start it with the program that member") &&
 		!advice("start a program that does") {
 		t.Errorf("%s does not say which program to start:\n%s", m.ID, m.Tail(5))
 	}
@@ -129,10 +139,11 @@ func (p *callerProcess) finish() {
 }
 
 // build builds the program pkg of the module in dir, and returns its path.
-func build(t *testing.T, dir, pkg string) string {
+func build(t *testing.T, dir, pkg string, flags ...string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), filepath.Base(pkg))
-	if out, err := exec.Command("go", "build", "-C", dir, "-o", binary, pkg).CombinedOutput(); err != nil {
+	args := slices.Concat([]string{"build", "-C", dir, "-o", binary}, flags, []string{pkg})
+	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", pkg, err, out)
 	}
 	return binary

@@ -39,7 +39,7 @@ func TestWorkflowsEndUnderFaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newer, network := build(t, "..", "./integration/internal/member/later"), newNetns(t, 4)
+	newer, network := buildLater(t), newNetns(t, 4)
 	c := startClusterWith(t, older, 3, process.Settings{Store: chainmail.StorePebble}, network.place)
 	var started, ended atomic.Int64
 	var isEnough atomic.Bool

@@ -10,13 +10,13 @@ import "chainmail/admin"
 
 // Features describes the features that each cluster version enables. The index is the version.
 //
-// To use a new command, field or message, add a version here. CONTRIBUTING.md has the steps.
+// Each change of what members store or send needs a version here. docs/internals/formats.md has the steps.
 var Features = []string{
 	1: "the features of the first release",
 }
 
-// oldest is the lowest cluster version that this binary supports. It may be raised once no cluster
-// runs a lower one.
+// oldest is the lowest cluster version that this binary supports. It never rises, because what a
+// release has stored must open in every later version.
 const oldest = 1
 
 // Supported returns the range of cluster versions that this binary supports. A cluster version

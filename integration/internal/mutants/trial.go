@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"chainmail/internal/test/overlay"
 )
 
 // trial is a run of the simulator ("seed 26") or of a test ("engine/core TestRunsAreApart"). Flags
@@ -46,6 +48,7 @@ func (m *memo[K, V]) get(key K, f func() (V, error)) (V, error) {
 type build struct {
 	root     string // of the module
 	dir      string // has the replaced files and the binaries
+	overlay  string // the argument of -overlay
 	cpuLimit time.Duration
 	binaries memo[string, binary] // by package
 	profiles memo[trial, profile]
@@ -61,26 +64,15 @@ func newBuild(root, dir string, files map[string]string, cpuLimit time.Duration)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
-	replace := map[string]string{}
-	for name, text := range files {
-		file := filepath.Join(dir, strings.ReplaceAll(name, "/", "_")+".txt") // not .go, or gofmt would read it
-		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-			return nil, err
-		}
-		replace[filepath.Join(root, name)] = file
-	}
-	overlay, err := json.Marshal(map[string]any{"Replace": replace})
-	if err != nil {
-		return nil, err
-	}
-	return &build{root: root, dir: dir, cpuLimit: cpuLimit}, os.WriteFile(filepath.Join(dir, "overlay.json"), overlay, 0o644)
+	list, err := overlay.Write(root, dir, files)
+	return &build{root: root, dir: dir, overlay: list, cpuLimit: cpuLimit}, err
 }
 
 // binary returns the test binary of a package.
 func (b *build) binary(pkg string) (binary, error) {
 	return b.binaries.get(pkg, func() (binary, error) {
 		path := filepath.Join(b.dir, strings.ReplaceAll(pkg, "/", "_")+".test")
-		c := exec.Command("go", "test", "-c", "-vet=off", "-overlay", filepath.Join(b.dir, "overlay.json"), "-o", path, "./"+pkg)
+		c := exec.Command("go", "test", "-c", "-vet=off", "-overlay", b.overlay, "-o", path, "./"+pkg)
 		c.Dir = b.root
 		if out, err := c.CombinedOutput(); err != nil {
 			return binary{}, fmt.Errorf("build the tests of %s: %s: %w", pkg, out, err)

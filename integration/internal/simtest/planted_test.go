@@ -1,7 +1,6 @@
 package simtest
 
 import (
-	"encoding/json"
 	"flag"
 	"fmt"
 	"go/ast"
@@ -23,6 +22,7 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/internal/test/overlay"
 	"chainmail/internal/test/testenv"
 )
 
@@ -53,10 +53,8 @@ const plantedTimeout = 20 * time.Minute
 type plant struct {
 	name, what string
 	test       string // only in elsewhereFile: the package, the test that finds it, and its flags
-	edits      []edit
+	edits      []overlay.Edit
 }
-
-type edit struct{ file, old, new string }
 
 // parsePlants reads a list of bugs. The first character of a line says what the line is:
 //
@@ -70,7 +68,7 @@ type edit struct{ file, old, new string }
 // Each run of lines that begin with ' ', - or + is one edit.
 func parsePlants(text string) (out []*plant) {
 	var file string
-	var e *edit
+	var e *overlay.Edit
 	for line := range strings.Lines(text) {
 		switch mark, rest := line[0], line[1:]; mark {
 		case '#':
@@ -85,14 +83,14 @@ func parsePlants(text string) (out []*plant) {
 			e = nil
 		default:
 			if p := out[len(out)-1]; e == nil {
-				p.edits = append(p.edits, edit{file: file})
+				p.edits = append(p.edits, overlay.Edit{File: file})
 				e = &p.edits[len(p.edits)-1]
 			}
 			if mark != '+' {
-				e.old += rest
+				e.Old += rest
 			}
 			if mark != '-' {
-				e.new += rest
+				e.New += rest
 			}
 		}
 	}
@@ -102,54 +100,13 @@ func parsePlants(text string) (out []*plant) {
 // root is the path from this directory to the module's directory.
 const root = "../../.."
 
-// sources returns the files that a bug changes, by their paths from the root.
-func (p *plant) sources() (map[string]string, error) {
-	out := map[string]string{}
-	for _, e := range p.edits {
-		text, ok := out[e.file]
-		if !ok {
-			b, err := os.ReadFile(filepath.Join(root, e.file))
-			if err != nil {
-				return nil, err
-			}
-			text = string(b)
-		}
-		if n := strings.Count(text, e.old); n != 1 {
-			return nil, fmt.Errorf("%s has these lines %d times, not once:\n%s", e.file, n, e.old)
-		}
-		out[e.file] = strings.Replace(text, e.old, e.new, 1)
-	}
-	return out, nil
-}
-
 // overlay writes the changed files, and the file that the go command needs to use them.
 func (p *plant) overlay(dir string) (string, error) {
-	files, err := p.sources()
+	files, err := overlay.Apply(root, p.edits)
 	if err != nil {
 		return "", err
 	}
-	top, err := filepath.Abs(root)
-	if err != nil {
-		return "", err
-	}
-	replace := map[string]string{}
-	for name, text := range files {
-		to := filepath.Join(dir, strings.ReplaceAll(name, "/", "_"))
-		if err := os.WriteFile(to, []byte(text), 0o600); err != nil {
-			return "", err
-		}
-		replace[filepath.Join(top, name)] = to
-	}
-	return writeOverlay(dir, replace)
-}
-
-func writeOverlay(dir string, replace map[string]string) (string, error) {
-	b, err := json.Marshal(map[string]any{"Replace": replace})
-	if err != nil {
-		return "", err
-	}
-	to := filepath.Join(dir, "overlay.json")
-	return to, os.WriteFile(to, b, 0o600)
+	return overlay.Write(root, dir, files)
 }
 
 var (
@@ -250,7 +207,7 @@ func TestPlants(t *testing.T) {
 	fset := token.NewFileSet()
 	imports := importer.ForCompiler(fset, "source", nil)
 	for _, p := range slices.Concat(readPlants(t, elsewhereFile), readPlants(t, plantedFile)) {
-		files, err := p.sources()
+		files, err := overlay.Apply(root, p.edits)
 		if err == nil && testenv.Nightly {
 			err = compiles(fset, imports, files)
 		}

@@ -1,7 +1,6 @@
 package simtest
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -13,6 +12,7 @@ import (
 	"testing"
 
 	"chainmail/internal/process"
+	"chainmail/internal/test/overlay"
 	"chainmail/internal/test/testenv"
 	"chainmail/internal/upgrade"
 )
@@ -64,11 +64,19 @@ func withOlder(t *testing.T, release process.Release) string {
 	}
 	imports := regexp.MustCompile(`"[^"\s]+/(engine/core|engine/protocol|engine/wire|internal/upgrade|internal/view|ring)"`)
 	here := reflect.TypeFor[Sim]().PkgPath()
-	replace := map[string]string{"older.go": "testdata/older.go"}
+	const self = "integration/internal/simtest/"
+	glue, err := os.ReadFile("testdata/older.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	added := map[string]string{self + "older.go": string(glue)}
 	for _, pkg := range packages {
 		files, _ := filepath.Glob(filepath.Join(dir, pkg, "*.go"))
 		for _, file := range files {
 			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
 			text = imports.ReplaceAllFunc(text, func(old []byte) []byte {
 				name := path.Base(string(old))
 				if name == `ring"` { // it never changes
@@ -76,15 +84,12 @@ func withOlder(t *testing.T, release process.Release) string {
 				}
 				return []byte(`"` + here + "/older/" + name)
 			})
-			if err := errors.Join(err, os.WriteFile(file, text, 0o600)); err != nil {
-				t.Fatal(err)
-			}
-			replace[filepath.Join("older", path.Base(pkg), filepath.Base(file))] = file
+			added[path.Join(self, "older", path.Base(pkg), filepath.Base(file))] = string(text)
 		}
 	}
-	overlay, err := writeOverlay(dir, replace)
+	list, err := overlay.Write(root, dir, added)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return overlay
+	return list
 }
