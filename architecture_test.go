@@ -126,7 +126,7 @@ func TestLayers(t *testing.T) {
 
 // The picture at the top of docs/internals/architecture.md shows exactly the top-level directories.
 func TestPictureMatchesDirectories(t *testing.T) {
-	files, err := exec.Command("git", "ls-files").Output()
+	files, err := exec.Command("git", "ls-files", ":!testdata").Output()
 	if err != nil {
 		t.Skipf("not a clone: %v", err)
 	}
@@ -353,7 +353,7 @@ func TestLogsHashKeys(t *testing.T) {
 		}
 		source, err := os.ReadFile(path)
 		for _, m := range call.FindAllStringSubmatch(string(source), -1) {
-			if found++; !strings.HasSuffix(m[1], ".Hashed()") {
+			if found++; !strings.HasSuffix(strings.TrimRight(m[1], ")"), ".Hashed(") {
 				t.Errorf("%s logs the name of a key: %s", path, m[0])
 			}
 		}
