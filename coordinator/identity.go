@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/hashicorp/raft"
 
@@ -45,7 +46,12 @@ func readLine(dataDir, name string) (string, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
-	return strings.TrimSpace(string(b)), err
+	line := strings.TrimSpace(string(b))
+	// writeLine always writes a line end. A damaged file is usually empty, or full of zeros.
+	if err == nil && (len(b) == 0 || strings.ContainsFunc(line, unicode.IsControl)) {
+		return "", fmt.Errorf("the file %s in %s is damaged; delete it", name, dataDir)
+	}
+	return line, err
 }
 
 // writeLine writes a small file in a data directory, atomically and durably.
