@@ -19,7 +19,7 @@
 // (End) has a SHA-256 of all bytes before it.
 //
 // The Head has the cluster version under which the pages were written. A binary that does not support
-// it refuses the file.
+// it refuses the file. Chain.Converted brings the pages of store format 7 to the first version.
 //
 // An incremental file names its base file, and contains only the keys that have changed since. A
 // key without pages was deleted. A Chain reads an incremental file together with its base files.

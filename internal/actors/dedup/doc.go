@@ -31,4 +31,6 @@
 //     actor removes the call's outcome after that read has begun, the read is repeated.
 //  4. For snapshots, the write and the removal are delivery steps of package messages. So a snapshot has an
 //     outcome if and only if it has the effect.
+//
+// A restore may also import records that no actor knows of; see [ImportedPrefix].
 package dedup
