@@ -15,9 +15,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
-	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
@@ -124,10 +122,14 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	}
 	cl.FailFast = false // from now on, wait for members that restart
 	missing := map[string]bool{}
+	isFound := false
 	want := func(k snapshot.Key) bool {
 		if !isSelected(k, args[1:]) {
-			return false
+			// An imported outcome does not name its actor, so it may be that of a selected one.
+			_, isPending := pendingCall(k)
+			return isImported(k) && !isPending
 		}
+		isFound = true
 		to := protocol.PinnedTo(protocol.Key{Type: k.Type, Name: k.Key})
 		if p.Count(k.Type) == membership.Pinned && !p.Places(to) {
 			// No other member can store this key. The rest is restored, and the command fails afterwards.
@@ -136,8 +138,8 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		}
 		return true
 	}
-	isWorkflow := workflowsOf(&p)
-	x, err := verify(args[0], isWorkflow, want) // nothing is written if the file is damaged
+	hasMethod := func(typ, method string) bool { return len(p.Knowing(typ, method)) > 0 }
+	x, err := verify(args[0], hasMethod, want) // nothing is written if the file is damaged
 	if err != nil {
 		return restored{}, err
 	}
@@ -156,10 +158,10 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		return restored{}, fail(exitFailed,
 			"start the members with a program that has these types, or restore one type: cluster snapshot restore FILE TYPE",
 			"nothing was restored, because no member has the types %s", strings.Join(unknown, ", "))
-	case !x.hasOthers && len(args) > 1 && len(missing) == 0:
+	case !isFound && len(args) > 1:
 		return restored{}, usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
-	r := restorer{cli: c, client: cl, options: o, clusterVersion: x.PageVersion(), isWorkflow: isWorkflow,
+	r := restorer{cli: c, client: cl, options: o, clusterVersion: x.PageVersion(), hasMethod: hasMethod,
 		done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing))}}
 	// restoreAll resumes what it pauses, so it must not touch a pause that was there before. A single
 	// key is restored in one write, and needs no pause. But members look for imported outcomes only after one.
@@ -194,32 +196,26 @@ func isSelected(k snapshot.Key, only []string) bool {
 		actor.Name = only[1]
 	}
 	isNamed := func(x protocol.Key) bool { return x.Type == actor.Type && (len(only) == 1 || x.Name == actor.Name) }
-	if isImported(k) {
-		for page, data := range k.Pages {
-			if m, status, _ := messages.Parse(page, data); status != "" { // a call that has to run
-				return isNamed(m.To)
-			}
-		}
-		return true // its actor is not known
-	}
 	isRecord := k.Type == protocol.OutcomeType && strings.HasPrefix(k.Key, dedup.RecordPrefix(actor))
-	return isRecord || isNamed(protocol.Key{Type: k.Type, Name: k.Key})
+	receiver, isPending := pendingCall(k)
+	return isNamed(protocol.Key{Type: k.Type, Name: k.Key}) || isRecord || isPending && isNamed(receiver)
 }
 
 func isImported(k snapshot.Key) bool {
 	return k.Type == protocol.OutcomeType && strings.HasPrefix(k.Key, dedup.ImportedPrefix)
 }
 
-// workflowsOf returns a function that reports whether a type of the cluster is a workflow. Members do
-// not register that, but they register the index and the methods that every workflow has.
-func workflowsOf(p *membership.Placement) func(typ string) bool {
-	methods := []string{calls.FindPrefix + host.RunIndex, host.StartMethod,
-		"cancel", "terminate", "resume", "skip", "describe", "result"}
-	isWorkflow := map[string]bool{}
-	for typ := range p.Replicas {
-		isWorkflow[typ] = !slices.ContainsFunc(methods, func(m string) bool { return len(p.Knowing(typ, m)) == 0 })
+// pendingCall returns the receiver of the call that an imported record has yet to send, if there is one.
+func pendingCall(k snapshot.Key) (receiver protocol.Key, isPending bool) {
+	if !isImported(k) {
+		return receiver, false
 	}
-	return func(typ string) bool { return isWorkflow[typ] }
+	for page, data := range k.Pages {
+		if m, status, _ := messages.Parse(page, data); status != "" {
+			return m.To, true
+		}
+	}
+	return receiver, false
 }
 
 // warnOfUniqueIndexes says what a restore means for unique indexes, if the restored types have any.
@@ -247,7 +243,7 @@ type restorer struct {
 	client         *api.Client
 	options        api.RestoreOptions
 	clusterVersion int // of the snapshot's pages
-	isWorkflow     func(typ string) bool
+	hasMethod      snapshot.HasMethod
 
 	mu   sync.Mutex
 	done restored
@@ -294,7 +290,7 @@ func (r *restorer) restore(ctx context.Context, path string, want func(snapshot.
 	}
 	defer in.Close()
 	wanted := func(yield func(snapshot.Key, error) bool) {
-		for k, err := range in.Converted(r.isWorkflow) {
+		for k, err := range in.Converted(r.hasMethod) {
 			if (err != nil || want(k)) && !yield(k, err) {
 				return
 			}

@@ -38,7 +38,6 @@ type content struct {
 
 	needsRecords bool // some key has moved outcomes of idempotency keys to records
 	hasImports   bool // some key is under dedup.ImportedPrefix
-	hasOthers    bool // some key is not
 }
 
 type typeContent struct {
@@ -55,7 +54,6 @@ func (x *content) add(k snapshot.Key) {
 	}
 	x.needsRecords = x.needsRecords || k.Pages[dedup.MovedPage] != nil
 	x.hasImports = x.hasImports || isImported(k)
-	x.hasOthers = x.hasOthers || !isImported(k)
 	x.Types[i].Keys++
 	x.Types[i].Bytes += snapshot.Size(k)
 }
@@ -358,8 +356,8 @@ func snapshotAbortCmd(c *cli) *cobra.Command {
 func snapshotVerifyCmd(c *cli) *cobra.Command {
 	cmd := newCommand("verify FILE", cobra.ExactArgs(1), "Read a whole snapshot and show what it has")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		// Without a cluster, no type is known to be a workflow. That changes no count of keys.
-		x, err := verify(args[0], func(string) bool { return false }, func(snapshot.Key) bool { return true })
+		// Without a cluster, runs and cron jobs stay as they are. That changes no count of keys.
+		x, err := verify(args[0], func(_, _ string) bool { return false }, func(snapshot.Key) bool { return true })
 		if err != nil {
 			return err
 		}
@@ -370,14 +368,14 @@ func snapshotVerifyCmd(c *cli) *cobra.Command {
 
 // verify reads, checks and converts a whole snapshot; see snapshot.Chain.Converted. It returns a summary
 // of the keys for which want returns true.
-func verify(path string, isWorkflow func(typ string) bool, want func(snapshot.Key) bool) (*content, error) {
+func verify(path string, hasMethod snapshot.HasMethod, want func(snapshot.Key) bool) (*content, error) {
 	in, err := snapshot.Open(path)
 	if err != nil {
 		return nil, badSnapshot(err)
 	}
 	defer in.Close()
 	x := &content{File: path, Head: in.Head, Types: []typeContent{}}
-	for k, err := range in.Converted(isWorkflow) {
+	for k, err := range in.Converted(hasMethod) {
 		if err != nil {
 			return nil, badSnapshot(err)
 		}

@@ -49,17 +49,24 @@ var runPages = map[string]string{
 	"Steps": "@hidden:steps", "Signals": "@hidden:signals", "Answers": "@hidden:answers",
 }
 
-// Converted is like Keys, but yields the keys as a restore must write them, and in no order.
-// isWorkflow reports whether a type is a workflow. An actor may have the same fields as a run, so
-// only the cluster can tell.
-//
-// It ends with ErrVersion if a key cannot be converted.
-func (c *Chain) Converted(isWorkflow func(typ string) bool) iter.Seq2[Key, error] {
+// The methods by which the types of runs and of cron jobs are recognized. Their pages would not do,
+// because an actor of the application may have the same fields.
+var (
+	workflowMethods = []string{"@find:started", "start", "cancel", "terminate", "resume", "skip", "describe", "result"}
+	cronMethods     = []string{"set", "run", "delete"}
+)
+
+// HasMethod reports whether the members of a cluster have registered a method for a type.
+type HasMethod func(typ, method string) bool
+
+// Converted is like Keys, but yields the keys as a restore must write them to a cluster, and in no
+// order. It ends with ErrVersion if a key cannot be converted.
+func (c *Chain) Converted(hasMethod HasMethod) iter.Seq2[Key, error] {
 	if c.ClusterVersion != 0 || slices.Contains(c.SavedTypes, protocol.OutcomeType) {
 		return c.Keys()
 	}
 	return func(yield func(Key, error) bool) {
-		x := converter{isWorkflow: isWorkflow}
+		x := converter{hasMethod: hasMethod}
 		for k, err := range c.Keys() {
 			if err == nil {
 				k, err = x.convert(k)
@@ -80,8 +87,12 @@ func (c *Chain) Converted(isWorkflow func(typ string) bool) iter.Seq2[Key, error
 }
 
 type converter struct {
-	isWorkflow func(typ string) bool
+	hasMethod  HasMethod
 	lastExpiry due.Wall // of the outcomes so far
+}
+
+func (x *converter) hasAll(typ string, methods []string) bool {
+	return !slices.ContainsFunc(methods, func(method string) bool { return !x.hasMethod(typ, method) })
 }
 
 // convert returns k in cluster version 1. The result has no pages if there is nothing to restore.
@@ -95,9 +106,9 @@ func (x *converter) convert(k Key) (Key, error) {
 		out.Type = protocol.OutcomeType
 		out.Key = dedup.ImportedPrefix + k.Key
 		out.Pages, err = x.convertCall(out.Pages)
-	case k.Type == "cron":
+	case k.Type == "cron" && x.hasAll(k.Type, cronMethods):
 		err = convertJob(out.Pages)
-	case x.isWorkflow(k.Type):
+	case x.hasAll(k.Type, workflowMethods):
 		out.Pages, err = convertRun(out.Pages)
 	}
 	if err != nil {
