@@ -80,7 +80,10 @@ func StartInGate(t testing.TB) *Server {
 
 func binaries() string {
 	if p, err := exec.LookPath("initdb"); err == nil {
-		return filepath.Dir(p)
+		// The path may have links to only some of the binaries.
+		if p, err = filepath.EvalSymlinks(p); err == nil {
+			return filepath.Dir(p)
+		}
 	}
 	found, err := filepath.Glob(filepath.Join(debianBin, "initdb"))
 	if err != nil || len(found) == 0 {

@@ -1,0 +1,83 @@
+package stored
+
+import (
+	"archive/zip"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"chainmail/integration/internal/stored/shop"
+	"chainmail/internal/process"
+)
+
+// checksums has the SHA-256 of each set, by release. Never change a line.
+var checksums = map[string]string{
+	"0.1.0": "c0b4756c64ac04f95bb2b3280b43ec1ddda0717e038bdc896d3d7080b548628e",
+}
+
+func TestEachReleaseHasItsOriginalSet(t *testing.T) {
+	files, err := os.ReadDir("testdata")
+	must(t, err)
+	if n := len(process.Releases); len(files) != n || len(checksums) != n {
+		t.Errorf("got %d sets and %d checksums, want one for each of the %d releases", len(files), len(checksums), n)
+	}
+	for _, release := range process.Releases {
+		data, err := os.ReadFile(setPath(release))
+		if err != nil {
+			t.Fatalf("%v; integration/README.md says how to write the set of a new release", err)
+		}
+		if got, want := fmt.Sprintf("%x", sha256.Sum256(data)), checksums[release.Version]; got != want {
+			t.Errorf("%s has the checksum %s, want %q; a set must never change", setPath(release), got, want)
+		}
+		if got := openSet(t, release).Comment; got != release.Commit {
+			t.Errorf("%s was written by commit %s, want %s", setPath(release), got, release.Commit)
+		}
+	}
+}
+
+func setPath(release process.Release) string {
+	return filepath.Join("testdata", release.Version+".zip")
+}
+
+func openSet(t *testing.T, release process.Release) *zip.ReadCloser {
+	t.Helper()
+	set, err := zip.OpenReader(setPath(release))
+	must(t, err)
+	t.Cleanup(func() { must(t, set.Close()) })
+	return set
+}
+
+// extract copies a part of a set, "pebble" or "postgres", into a new directory.
+func extract(t *testing.T, release process.Release, part string) (dir string, facts shop.Facts) {
+	t.Helper()
+	files, err := fs.Sub(openSet(t, release), part)
+	must(t, err)
+	dir = t.TempDir()
+	must(t, os.CopyFS(dir, files))
+	text, err := fs.ReadFile(files, "facts.json")
+	must(t, err)
+	must(t, json.Unmarshal(text, &facts))
+	return dir, facts
+}
+
+// forEachRelease runs f as a parallel subtest for each release.
+func forEachRelease(t *testing.T, f func(*testing.T, process.Release)) {
+	t.Parallel()
+	for _, release := range process.Releases {
+		t.Run(release.Version, func(t *testing.T) {
+			t.Parallel()
+			f(t, release)
+		})
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,130 @@
+package stored
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"go.uber.org/goleak"
+
+	"chainmail"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/engine/protocol"
+	"chainmail/engine/store"
+	"chainmail/engine/store/pebble"
+	_ "chainmail/engine/store/postgres" // for TestPostgresDumpOpens
+	"chainmail/integration/internal/stored/shop"
+	"chainmail/internal/process"
+	"chainmail/internal/test/pgtest"
+	"chainmail/internal/test/testenv"
+	"chainmail/ring"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// The values of kv without a TTL, before and after the full snapshot. "" stands for no key.
+var (
+	valuesBefore = map[string]string{"greeting": "hello", "changed": "before", "deleted": "before", "added": ""}
+	valuesAfter  = map[string]string{"greeting": "hello", "changed": "after", "deleted": "", "added": "after"}
+)
+
+func TestDataDirectoriesOpen(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, release process.Release) {
+		dir, facts := extract(t, release, "pebble")
+		testenv.VirtualTime(t, func(t *testing.T) {
+			time.Sleep(time.Until(facts.Ended.AddDate(10, 0, 0))) // the date of the machine must not matter
+			start(t, dir, facts, func(*chainmail.Config) {}).checkRestarted()
+		})
+	})
+}
+
+func TestPostgresDumpOpens(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, release process.Release) {
+		postgres := pgtest.StartInGate(t)
+		dir, facts := extract(t, release, "postgres")
+		dump, err := os.ReadFile(filepath.Join(dir, "dump.sql"))
+		must(t, err)
+		must(t, postgres.Load(dump))
+		start(t, dir, facts, func(cfg *chainmail.Config) {
+			cfg.Store = chainmail.StorePostgres
+			cfg.StoreDSN = postgres.DSN()
+		}).checkRestarted()
+	})
+}
+
+func TestFullSnapshotRestores(t *testing.T) { testRestore(t, "full.snap", valuesBefore) }
+
+func TestIncrementalSnapshotRestores(t *testing.T) { testRestore(t, "incremental.snap", valuesAfter) }
+
+func testRestore(t *testing.T, file string, values map[string]string) {
+	testenv.SkipIfShort(t)
+	forEachRelease(t, func(t *testing.T, release process.Release) {
+		dir, facts := extract(t, release, "pebble")
+		c := start(t, t.TempDir(), facts, func(cfg *chainmail.Config) {
+			cfg.Store = chainmail.StoreMemory
+			cfg.BootstrapExpect = len(members)
+			for _, id := range members {
+				cfg.RetryJoin = append(cfg.RetryJoin, chainmailtest.Address(id))
+			}
+		})
+		c.awaitReady()
+		must(t, shop.Command(c.Node, "snapshot", "restore", filepath.Join(dir, file), "--overwrite", "--yes"))
+		c.checkStored(values)
+		c.finishWork()
+	})
+}
+
+// A member whose count of starts begins again could use an epoch twice. No call shows that at once,
+// so this test opens the stores by themselves.
+func TestStoresKeepIdentityAndPlacement(t *testing.T) {
+	type identity struct {
+		Incarnation, Boot uint64
+		HasCluster        bool
+		Base, Next        []string
+	}
+	ids := func(members []ring.Member) (ids []string) {
+		for _, m := range members {
+			ids = append(ids, m.ID)
+		}
+		return ids
+	}
+	forEachRelease(t, func(t *testing.T, release process.Release) {
+		dir, facts := extract(t, release, "pebble")
+		for _, id := range members {
+			backend, err := pebble.Open(pebble.Config{Dir: filepath.Join(dir, id, "copies"), Member: id,
+				MemoryBytes: 16 << 20, Logger: hclog.NewNullLogger()})
+			must(t, err)
+			owner := store.Owner{ClusterName: clusterName, Member: id}
+			s, start, err := store.Open(t.Context(), backend, owner, protocol.Shards)
+			must(t, err)
+			must(t, s.Close())
+			p := start.Saved.Placement
+			got := identity{start.Incarnation, start.Boot, start.ClusterID != "", ids(p.Base), ids(p.Next)}
+			// The generator has started each member twice.
+			want := identity{facts.Incarnations[id], 3, true, []string{"m0", "m1"}, []string{"m0", "m1", "m2"}}
+			if !matches(got, nil, want) {
+				t.Errorf("store of %s: got %+v, want %+v", id, got, want)
+			}
+		}
+	})
+}
+
+// checkRestarted checks a cluster that has started on the data directories of a set.
+func (c *cluster) checkRestarted() {
+	for _, node := range c.nodes {
+		c.want("incarnation of "+node.ID(), c.facts.Incarnations[node.ID()])(node.Admin().Incarnation(), nil)
+	}
+	must(c.t, shop.SetTransferRate(c.ctx, c.Node, 0))
+	change, err := c.Coordinator().Wait(c.ctx, c.facts.Change)
+	c.want("outcome of the change", admin.Done)(change.Outcome, err)
+	c.want("members of the change", []string{"m2"})(change.Add, nil)
+	c.awaitReady()
+
+	_, stamp, err := c.KV().Get(c.ctx, "greeting")
+	c.want("stamp of kv/greeting", c.facts.Stamp)(stamp, err)
+	c.checkStored(valuesAfter)
+	c.finishWork()
+}
