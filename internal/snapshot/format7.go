@@ -52,7 +52,7 @@ var runPages = map[string]string{
 // The methods by which the types of runs and of cron jobs are recognized. Their pages would not do,
 // because an actor of the application may have the same fields.
 var (
-	workflowMethods = []string{"@find:started", "start", "cancel", "terminate", "resume", "skip", "describe", "result"}
+	workflowMethods = []string{"find:started", "start", "cancel", "terminate", "resume", "skip", "describe", "result"}
 	cronMethods     = []string{"set", "run", "delete"}
 )
 
