@@ -14,18 +14,22 @@ import (
 	"chainmail/internal/process"
 )
 
+// writers has the commits that have a set.
+var writers = append([]process.Release{format7}, process.Releases...)
+
 // checksums has the SHA-256 of each set, by release. Never change a line.
 var checksums = map[string]string{
-	"0.1.0": "c0b4756c64ac04f95bb2b3280b43ec1ddda0717e038bdc896d3d7080b548628e",
+	"format7": "81ebcb7bf4ed69b02f435da56444facc9228a94722a6167f10cf53f32d41a008",
+	"0.1.0":   "c0b4756c64ac04f95bb2b3280b43ec1ddda0717e038bdc896d3d7080b548628e",
 }
 
 func TestEachReleaseHasItsOriginalSet(t *testing.T) {
 	files, err := os.ReadDir("testdata")
 	must(t, err)
-	if n := len(process.Releases); len(files) != n || len(checksums) != n {
+	if n := len(writers); len(files) != n || len(checksums) != n {
 		t.Errorf("got %d sets and %d checksums, want one for each of the %d releases", len(files), len(checksums), n)
 	}
-	for _, release := range process.Releases {
+	for _, release := range writers {
 		data, err := os.ReadFile(setPath(release))
 		if err != nil {
 			t.Fatalf("%v; integration/README.md says how to write the set of a new release", err)
@@ -64,10 +68,10 @@ func extract(t *testing.T, release process.Release, part string) (dir string, fa
 	return dir, facts
 }
 
-// forEachRelease runs f as a parallel subtest for each release.
-func forEachRelease(t *testing.T, f func(*testing.T, process.Release)) {
+// forEach runs f as a parallel subtest for each release.
+func forEach(t *testing.T, releases []process.Release, f func(*testing.T, process.Release)) {
 	t.Parallel()
-	for _, release := range process.Releases {
+	for _, release := range releases {
 		t.Run(release.Version, func(t *testing.T) {
 			t.Parallel()
 			f(t, release)

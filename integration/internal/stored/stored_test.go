@@ -10,6 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"chainmail"
+	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
@@ -32,7 +33,7 @@ var (
 )
 
 func TestDataDirectoriesOpen(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release process.Release) {
+	forEach(t, process.Releases, func(t *testing.T, release process.Release) {
 		dir, facts := extract(t, release, "pebble")
 		testenv.VirtualTime(t, func(t *testing.T) {
 			time.Sleep(time.Until(facts.Ended.AddDate(10, 0, 0))) // the date of the machine must not matter
@@ -42,7 +43,7 @@ func TestDataDirectoriesOpen(t *testing.T) {
 }
 
 func TestPostgresDumpOpens(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release process.Release) {
+	forEach(t, process.Releases, func(t *testing.T, release process.Release) {
 		postgres := pgtest.StartInGate(t)
 		dir, facts := extract(t, release, "postgres")
 		dump, err := os.ReadFile(filepath.Join(dir, "dump.sql"))
@@ -61,20 +62,28 @@ func TestIncrementalSnapshotRestores(t *testing.T) { testRestore(t, "incremental
 
 func testRestore(t *testing.T, file string, values map[string]string) {
 	testenv.SkipIfShort(t)
-	forEachRelease(t, func(t *testing.T, release process.Release) {
+	forEach(t, writers, func(t *testing.T, release process.Release) {
 		dir, facts := extract(t, release, "pebble")
-		c := start(t, t.TempDir(), facts, func(cfg *chainmail.Config) {
-			cfg.Store = chainmail.StoreMemory
-			cfg.BootstrapExpect = len(members)
-			for _, id := range members {
-				cfg.RetryJoin = append(cfg.RetryJoin, chainmailtest.Address(id))
-			}
-		})
-		c.awaitReady()
+		c := startEmpty(t, facts, shop.Types())
 		must(t, shop.Command(c.Node, "snapshot", "restore", filepath.Join(dir, file), "--overwrite", "--yes"))
 		c.checkStored(values)
 		c.finishWork()
 	})
+}
+
+// startEmpty forms a new cluster, into which to restore a snapshot.
+func startEmpty(t *testing.T, facts shop.Facts, types []actor.Registered) *cluster {
+	t.Helper()
+	c := start(t, t.TempDir(), facts, func(cfg *chainmail.Config) {
+		cfg.Types = types
+		cfg.Store = chainmail.StoreMemory
+		cfg.BootstrapExpect = len(members)
+		for _, id := range members {
+			cfg.RetryJoin = append(cfg.RetryJoin, chainmailtest.Address(id))
+		}
+	})
+	c.awaitReady()
+	return c
 }
 
 // A member whose count of starts begins again could use an epoch twice. No call shows that at once,
@@ -91,7 +100,7 @@ func TestStoresKeepIdentityAndPlacement(t *testing.T) {
 		}
 		return ids
 	}
-	forEachRelease(t, func(t *testing.T, release process.Release) {
+	forEach(t, process.Releases, func(t *testing.T, release process.Release) {
 		dir, facts := extract(t, release, "pebble")
 		for _, id := range members {
 			backend, err := pebble.Open(pebble.Config{Dir: filepath.Join(dir, id, "copies"), Member: id,

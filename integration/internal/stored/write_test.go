@@ -24,11 +24,11 @@ func TestWriteSet(t *testing.T) {
 	if *releaseToWrite == "" {
 		t.Skip("needs -release")
 	}
-	i := slices.IndexFunc(process.Releases, func(r process.Release) bool { return r.Version == *releaseToWrite })
+	i := slices.IndexFunc(writers, func(r process.Release) bool { return r.Version == *releaseToWrite })
 	if i < 0 {
 		t.Fatalf("%s is no release; add it to process.Releases first", *releaseToWrite)
 	}
-	release := process.Releases[i]
+	release := writers[i]
 	_, err := os.Stat(setPath(release))
 	if _, isPinned := checksums[release.Version]; isPinned || !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("release %s has its set, which must never be written again", release.Version)
@@ -37,6 +37,9 @@ func TestWriteSet(t *testing.T) {
 	generate := buildGenerator(t, release)
 	set := t.TempDir()
 	write := func(part string, args ...string) {
+		if release == format7 {
+			args = append(args, "-format7")
+		}
 		cmd := exec.CommandContext(t.Context(), generate, args...)
 		cmd.Dir = filepath.Join(set, part)
 		must(t, os.Mkdir(cmd.Dir, 0o700))
@@ -61,6 +64,9 @@ func buildGenerator(t *testing.T, release process.Release) string {
 	const here = "./integration/internal/stored"
 	source := t.TempDir()
 	must(t, release.CheckOutWith(source, "../../..", here))
+	if release == format7 {
+		removeLaterNames(t, filepath.Join(source, here))
+	}
 	binary := filepath.Join(t.TempDir(), "generate")
 	// A paused run stores a stack trace. Without -trimpath, it would name directories of this machine.
 	run(t, exec.CommandContext(t.Context(), "go", "build", "-C", source, "-trimpath", "-o", binary, here+"/generate"))

@@ -39,12 +39,17 @@ type generator struct {
 
 func main() {
 	dsn := flag.String("dsn", "", "store the copies in this PostgreSQL database, and take no snapshots")
+	isFormat7 := flag.Bool("format7", false, "write the set of store format 7")
 	flag.Parse()
+	types, generate := shop.Types(), (*generator).generate
+	if *isFormat7 {
+		types, generate = shop.Format7Types(), (*generator).generateFormat7
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	g := &generator{ctx: ctx, world: shop.NewWorld()}
 	g.Cluster = chainmailtest.New(program{ctx}, chainmailtest.Options{
-		Members: 2, Durable: true, Types: shop.Types(), Dependencies: []any{g.world}, Heartbeat: time.Second,
+		Members: 2, Durable: true, Types: types, Dependencies: []any{g.world}, Heartbeat: time.Second,
 		Config: func(_ int, cfg *chainmail.Config) {
 			cfg.DataDir = cfg.NodeID
 			if *dsn != "" {
@@ -54,7 +59,7 @@ func main() {
 		},
 	})
 	g.Standby(1)
-	g.generate(*dsn == "")
+	generate(g, *dsn == "")
 	check(os.WriteFile("facts.json", must(json.MarshalIndent(g.facts, "", "\t")), 0o600))
 }
 
@@ -64,6 +69,18 @@ func (g *generator) generate(takesSnapshots bool) {
 			g.setTransferRate(1<<30 + i)
 		}
 	}
+	g.writeAll(takesSnapshots)
+	if takesSnapshots {
+		g.await("each member has a Raft snapshot", func() bool {
+			return len(must(filepath.Glob("m?/raft/snapshots/*[0-9]/state.bin"))) >= g.Len()
+		})
+	}
+	g.beginChange()
+	g.crash()
+}
+
+// writeAll stores every kind of page.
+func (g *generator) writeAll(takesSnapshots bool) {
 	g.facts.Began = time.Now().UTC()
 	g.writeStates()
 	g.writeTimers()
@@ -79,12 +96,7 @@ func (g *generator) generate(takesSnapshots bool) {
 	g.writeIncrement()
 	if takesSnapshots {
 		check(shop.Command(g.Node(0), "snapshot", "save", "incremental.snap", "--since", "full.snap"))
-		g.await("each member has a Raft snapshot", func() bool {
-			return len(must(filepath.Glob("m?/raft/snapshots/*[0-9]/state.bin"))) >= g.Len()
-		})
 	}
-	g.beginChange()
-	g.crash()
 }
 
 // beginChange adds the standby to the ring, and returns when it has some copies.
