@@ -20,6 +20,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/snapshot"
+	"chainmail/internal/upgrade"
 )
 
 // restored is the output of "snapshot restore".
@@ -127,7 +128,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		if !isSelected(k, args[1:]) {
 			// An imported outcome does not name its actor, so it may be that of a selected one.
 			_, isPending := pendingCall(k)
-			return isImported(k) && !isPending
+			return dedup.IsImported(k.Type, k.Key) && !isPending
 		}
 		isFound = true
 		to := protocol.PinnedTo(protocol.Key{Type: k.Type, Name: k.Key})
@@ -143,7 +144,11 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	if err != nil {
 		return restored{}, err
 	}
-	if err := api.CheckRestore(x.PageVersion(), p.Cluster()); err != nil {
+	version := x.PageVersion()
+	if x.hasImports {
+		version = max(version, upgrade.ImportedOutcomes)
+	}
+	if err := api.CheckRestore(version, p.Cluster()); err != nil {
 		return restored{}, err
 	}
 	var unknown []string
@@ -161,10 +166,10 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	case !isFound && len(args) > 1:
 		return restored{}, usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
-	r := restorer{cli: c, client: cl, options: o, clusterVersion: x.PageVersion(), hasMethod: hasMethod,
+	r := restorer{cli: c, client: cl, options: o, clusterVersion: version, hasMethod: hasMethod,
 		done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing))}}
 	// restoreAll resumes what it pauses, so it must not touch a pause that was there before. A single
-	// key is restored in one write, and needs no pause. But members look for imported outcomes only after one.
+	// key is restored in one write, and needs no pause, unless an imported record could send it a call before.
 	needsPause := (len(args) < 3 || x.hasImports) && !p.Delivery.Paused && !o.DryRun
 	if err := r.restoreAll(ctx, x, want, needsPause); err != nil {
 		return restored{}, err
@@ -201,13 +206,9 @@ func isSelected(k snapshot.Key, only []string) bool {
 	return isNamed(protocol.Key{Type: k.Type, Name: k.Key}) || isRecord || isPending && isNamed(receiver)
 }
 
-func isImported(k snapshot.Key) bool {
-	return k.Type == protocol.OutcomeType && strings.HasPrefix(k.Key, dedup.ImportedPrefix)
-}
-
 // pendingCall returns the receiver of the call that an imported record has yet to send, if there is one.
 func pendingCall(k snapshot.Key) (receiver protocol.Key, isPending bool) {
-	if !isImported(k) {
+	if !dedup.IsImported(k.Type, k.Key) {
 		return receiver, false
 	}
 	for page, data := range k.Pages {

@@ -53,7 +53,7 @@ func (x *content) add(k snapshot.Key) {
 		x.Types = slices.Insert(x.Types, i, typeContent{Type: k.Type})
 	}
 	x.needsRecords = x.needsRecords || k.Pages[dedup.MovedPage] != nil
-	x.hasImports = x.hasImports || isImported(k)
+	x.hasImports = x.hasImports || dedup.IsImported(k.Type, k.Key)
 	x.Types[i].Keys++
 	x.Types[i].Bytes += snapshot.Size(k)
 }

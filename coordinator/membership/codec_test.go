@@ -106,7 +106,7 @@ func samplePlacement() *membership.Placement {
 		Shapes: []membership.Shape{{Type: "account",
 			Fields: []membership.Field{{Of: membership.OfState, Path: "Mail", Kind: "string"}}}},
 		Schemas: map[string]int{"account": 1},
-		Delivery: membership.Delivery{Paused: true, Resumed: 4,
+		Delivery: membership.Delivery{Paused: true, Resumed: 4, ImportsUntil: 5,
 			Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}}}}
 }
 
@@ -214,7 +214,7 @@ func TestDecodeErrors(t *testing.T) {
 		"empty":          {nil, membership.ErrShort},
 		"other format":   {append([]byte{255}, good[1:]...), membership.ErrVersion},
 		"no format":      {append([]byte{0}, good[1:]...), membership.ErrVersion},
-		"a later one":    {append([]byte{good[0] + 1}, good[1:]...), membership.ErrVersion},
+		"a later one":    {append([]byte{uint8(upgrade.Supported().Newest) + 1}, good[1:]...), membership.ErrVersion},
 		"too long":       {huge, membership.ErrCorrupt},
 		"trailing bytes": {append(bytes.Clone(good), '{', '}'), membership.ErrCorrupt},
 		"unknown field":  {entry("Explode", 1), membership.ErrCorrupt},
@@ -233,6 +233,32 @@ func TestDecodeErrors(t *testing.T) {
 	oversized := &membership.ChangeCommand{Why: strings.Repeat("x", command.MaxBytes)}
 	if _, err := command.Encode(membership.Command{Change: oversized}); err == nil {
 		t.Error("a command that no member would read can be encoded")
+	}
+}
+
+// The snapshots of earlier cluster versions are read, and written again with the same bytes.
+func TestOlderSnapshotsKeepTheirBytes(t *testing.T) {
+	for version := 1; version < upgrade.Supported().Newest; version++ {
+		name := fmt.Sprintf("snapshot-%d.hex", version)
+		dump, err := os.ReadFile(filepath.Join("testdata", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var b []byte
+		for line := range strings.Lines(string(dump)) {
+			const from, to = 10, 59 // the columns of hex.Dump that have the bytes
+			if b, err = hex.AppendDecode(b, bytes.ReplaceAll([]byte(line[from:to]), []byte(" "), nil)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		p, err := membership.Restore(b)
+		if err == nil {
+			b, err = membership.Snapshot(p)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		golden(t, name, b)
 	}
 }
 

@@ -12,6 +12,9 @@ type Delivery struct {
 	Paused    bool              `json:"paused,omitempty"`
 	Resumed   uint64            `json:"resumed,omitempty"` // version at which the last pause ended
 	Snapshots []RunningSnapshot `json:"snapshots,omitempty"`
+	// ImportsUntil is when the last outcome expires that a restore has imported from store format 7, as
+	// Unix time in nanoseconds. Until then, calls with an idempotency key look for one.
+	ImportsUntil uint64 `json:"imports_until,omitempty,string" since:"2"`
 }
 
 // RunningSnapshot identifies a snapshot of the keys' states that is being taken for a backup. It
@@ -22,11 +25,12 @@ type RunningSnapshot struct {
 	Began   int64  `json:"began,omitempty"`   // Unix time in milliseconds
 }
 
-// DeliveryCommand pauses or resumes the delivery of durable messages, or begins or ends a backup
-// snapshot. Exactly one field is set.
+// DeliveryCommand pauses or resumes the delivery of durable messages, begins or ends a backup
+// snapshot, or raises Delivery.ImportsUntil. Exactly one field is set.
 type DeliveryCommand struct {
 	Pause, Resume              bool   `json:",omitempty"`
 	BeginSnapshot, EndSnapshot string `json:",omitempty"` // RunningSnapshot.ID
+	ImportsUntil               uint64 `json:",omitempty" since:"2"`
 }
 
 const (
@@ -65,6 +69,8 @@ func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
 		d.Snapshots = slices.DeleteFunc(slices.Clone(d.Snapshots), func(s RunningSnapshot) bool {
 			return s.ID == c.EndSnapshot
 		})
+	case c.ImportsUntil > d.ImportsUntil:
+		d.ImportsUntil = c.ImportsUntil
 	default:
 		return Result{Code: CodeUnchanged}
 	}

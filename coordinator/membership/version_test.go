@@ -44,7 +44,7 @@ func TestVersions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := strings.Split(strings.TrimSuffix(string(b), "\n"), "\n")
+		want := strings.FieldsFunc(string(b), func(r rune) bool { return r == '\n' })
 		for _, field := range have {
 			if !slices.Contains(want, field) {
 				t.Errorf("members with older programs do not know %q: "+

@@ -18,7 +18,7 @@ func (p *Placement) View() *view.Placement {
 		Base: p.Base, Next: p.Next, Target: p.Target, Ring: p.Ring, Replicas: p.Replicas,
 		Kept: p.Kept, NextKept: p.NextKept(), NoSingles: !p.Single, SumKey: p.SumKey,
 		Rate: p.Limits.Rate, CPUPercent: p.Limits.CPUPercent, Lost: p.LostAt(),
-		Delivery: view.Delivery{Paused: p.Delivery.Paused, Resumed: p.Delivery.Resumed},
+		Delivery: view.Delivery{Paused: p.Delivery.Paused, Resumed: p.Delivery.Resumed, ImportsUntil: p.Delivery.ImportsUntil},
 	}
 	if p.Shift != nil { // no other step changes a replica count
 		v.NextReplicas = p.NextReplicas()
@@ -69,6 +69,7 @@ func FromView(p Placement, v *view.Placement) Placement {
 	p.Replicas = v.Replicas
 	p.Single = !v.NoSingles
 	p.Kept = v.Kept
+	p.Delivery.ImportsUntil = v.Delivery.ImportsUntil
 	p.Limits.Rate = v.Rate
 	p.Limits.CPUPercent = v.CPUPercent
 	if v.Lost > p.LostAt() { // the lost entries had a declared loss

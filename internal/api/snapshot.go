@@ -7,8 +7,11 @@ import (
 	"time"
 
 	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
@@ -121,7 +124,7 @@ func CheckRestore(want, have int) error {
 	if want <= have {
 		return nil
 	}
-	p := problem("cluster-version", "nothing was restored, because the snapshot has pages of cluster version %d, "+
+	p := problem("cluster-version", "nothing was restored, because the snapshot needs cluster version %d, "+
 		"and the cluster has version %d", want, have)
 	p.Hint = "upgrade all members, and run: cluster upgrade finalize"
 	return p
@@ -150,6 +153,11 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 			return Restored{}, h.types.missing(k.Type, "", h.types.unknownType(k.Type))
 		}
 	}
+	if !q.DryRun {
+		if err := announceImports(ctx, member.Of(h.node), keys); err != nil {
+			return Restored{}, err
+		}
+	}
 	outcomes := make([]kinds.Restored, len(keys))
 	err = h.writeBatch(ctx, len(keys), func(ctx context.Context, i int) (err error) {
 		c := call
@@ -173,6 +181,21 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 		}
 	}
 	return out, err
+}
+
+// announceImports makes all owners look for the imported records among keys, until those expire.
+func announceImports(ctx context.Context, self *member.Self, keys []snapshot.Key) error {
+	var until due.Wall
+	for _, k := range keys {
+		if dedup.IsImported(k.Type, k.Key) {
+			until = max(until, dedup.ImportExpiresAt(k.Pages, due.Wall(self.Wall())))
+		}
+	}
+	if uint64(until) <= self.Coordinator.Placement().Delivery.ImportsUntil {
+		return nil
+	}
+	// Without the added hour, most batches would need a new placement.
+	return self.ControlDelivery(ctx, membership.DeliveryCommand{ImportsUntil: uint64(until.Add(time.Hour))})
 }
 
 const (

@@ -63,8 +63,7 @@ func (s *Self) Restore(ctx context.Context, typ, key string, pages map[string][]
 	return calls.Restore(ctx, s, c, pages, kinds.RestoreOptions{Overwrite: overwrite})
 }
 
-// ControlDelivery pauses or resumes the delivery of durable messages, or begins or ends a snapshot,
-// as cmd says. It waits until this member's placement reflects that.
+// ControlDelivery proposes cmd, and waits until this member's placement reflects it.
 func (s *Self) ControlDelivery(ctx context.Context, cmd membership.DeliveryCommand) error {
 	version, err := s.Coordinator.ControlDelivery(ctx, cmd)
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 	"iter"
 	"slices"
 	"strings"
-	"time"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/codec"
@@ -66,10 +65,9 @@ func (c *Chain) Converted(hasMethod HasMethod) iter.Seq2[Key, error] {
 		return c.Keys()
 	}
 	return func(yield func(Key, error) bool) {
-		x := converter{hasMethod: hasMethod}
 		for k, err := range c.Keys() {
 			if err == nil {
-				k, err = x.convert(k)
+				k, err = convert(k, hasMethod)
 			}
 			if err != nil {
 				yield(Key{}, err)
@@ -79,24 +77,15 @@ func (c *Chain) Converted(hasMethod HasMethod) iter.Seq2[Key, error] {
 				return
 			}
 		}
-		if x.lastExpiry != 0 {
-			pages := map[string][]byte{dedup.MovedPage: lifetime(x.lastExpiry)}
-			yield(Key{Type: dedup.ImportMarker.Type, Key: dedup.ImportMarker.Name, Pages: pages}, nil)
-		}
 	}
 }
 
-type converter struct {
-	hasMethod  HasMethod
-	lastExpiry due.Wall // of the outcomes so far
-}
-
-func (x *converter) hasAll(typ string, methods []string) bool {
-	return !slices.ContainsFunc(methods, func(method string) bool { return !x.hasMethod(typ, method) })
+func (has HasMethod) all(typ string, methods []string) bool {
+	return !slices.ContainsFunc(methods, func(method string) bool { return !has(typ, method) })
 }
 
 // convert returns k in cluster version 1. The result has no pages if there is nothing to restore.
-func (x *converter) convert(k Key) (Key, error) {
+func convert(k Key, hasMethod HasMethod) (Key, error) {
 	out := Key{Type: k.Type, Key: k.Key}
 	var err error
 	out.Pages, err = convertDelivery(k.Pages)
@@ -105,10 +94,10 @@ func (x *converter) convert(k Key) (Key, error) {
 	case k.Type == callType:
 		out.Type = protocol.OutcomeType
 		out.Key = dedup.ImportedPrefix + k.Key
-		out.Pages, err = x.convertCall(out.Pages)
-	case k.Type == "cron" && x.hasAll(k.Type, cronMethods):
+		out.Pages, err = convertCall(out.Pages)
+	case k.Type == "cron" && hasMethod.all(k.Type, cronMethods):
 		err = convertJob(out.Pages)
-	case x.hasAll(k.Type, workflowMethods):
+	case hasMethod.all(k.Type, workflowMethods):
 		out.Pages, err = convertRun(out.Pages)
 	}
 	if err != nil {
@@ -227,7 +216,7 @@ func readOutcome(r *binenc.Reader) outcome {
 }
 
 // convertCall returns the pages of the record for a key of the type @call.
-func (x *converter) convertCall(pages map[string][]byte) (map[string][]byte, error) {
+func convertCall(pages map[string][]byte) (map[string][]byte, error) {
 	r := binenc.NewReader(pages["request"])
 	method, errMethod := base64.RawURLEncoding.DecodeString(r.Text())
 	body, errBody := base64.RawURLEncoding.DecodeString(r.Text())
@@ -238,7 +227,6 @@ func (x *converter) convertCall(pages map[string][]byte) (map[string][]byte, err
 
 	for name, data := range pages {
 		if strings.HasPrefix(name, queuePrefix) { // the call itself, which may or may not have run
-			x.lastExpiry = max(x.lastExpiry, due.WallOf(time.Now().Add(dedup.DefaultRetention)))
 			o := outcome{appCode: uint64(protocol.AppUnknown),
 				text: "the call is stored, and will run when its key can; repeat it to get its outcome"}
 			return map[string][]byte{"outcome": o.encode(dedup.Pending, callHash), name: askForAnswer(data)}, nil
@@ -255,17 +243,15 @@ func (x *converter) convertCall(pages map[string][]byte) (map[string][]byte, err
 	case o.hasNotRun:
 		return map[string][]byte{}, nil
 	}
-	x.lastExpiry = max(x.lastExpiry, expiresAt)
 	return map[string][]byte{"outcome": o.encode(expiresAt, callHash), protocol.ExpiryPage: pages[protocol.ExpiryPage]}, nil
 }
 
 // encode returns o as a dedup.Outcome.
 func (o *outcome) encode(expiresAt due.Wall, callHash []byte) []byte {
 	x := &protocol.Executed{AppCode: uint16(o.appCode), HasSideEffects: o.hasSideEffects, Text: o.text, Body: o.body}
-	return dedup.AppendResult(slices.Concat(lifetime(expiresAt), callHash), o.stamp, x)
+	lifetime := expiresAt.Append(expiresAt.Append(nil))
+	return dedup.AppendResult(slices.Concat(lifetime, callHash), o.stamp, x)
 }
-
-func lifetime(expiresAt due.Wall) []byte { return expiresAt.Append(expiresAt.Append(nil)) }
 
 // askForAnswer sets ReplyTo and OnFailure in an encoded message. Without them, the record would get no
 // answer, and would not learn that an operator has discarded the message.

@@ -168,9 +168,12 @@ type Delivery struct {
 	Paused    bool     `json:"Paused"`    // no message runs, and no message or cursor is removed
 	Resumed   uint64   `json:"Resumed"`   // version at which the last pause ended
 	Snapshots []uint64 `json:"Snapshots"` // the versions at which the running snapshots began
+	// ImportsUntil is when the last imported outcome expires, as Unix time in nanoseconds.
+	ImportsUntil uint64 `json:"ImportsUntil,omitempty"`
 }
 
 // Equal reports whether d and o are the same.
 func (d *Delivery) Equal(o *Delivery) bool {
-	return d.Paused == o.Paused && d.Resumed == o.Resumed && slices.Equal(d.Snapshots, o.Snapshots)
+	return d.Paused == o.Paused && d.Resumed == o.Resumed && slices.Equal(d.Snapshots, o.Snapshots) &&
+		d.ImportsUntil == o.ImportsUntil
 }

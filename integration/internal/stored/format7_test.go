@@ -18,6 +18,7 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/engine/store"
 	"chainmail/integration/internal/stored/shop"
 	"chainmail/internal/process"
@@ -93,6 +94,22 @@ func TestFormat7OpenCallsAndChildrenRestore(t *testing.T) {
 	must(t, shop.Delivered.Send(c.ctx, c, shop.Legs, "back-undoing", "ada"))
 	c.want("run that a child has compensated", shop.ErrRefused)(shop.Trips.Result(c.ctx, c, "undoing"))
 	c.want("metadata of a run", "cy")(shop.Legs.Result(c.ctx, c, "back-undoing"))
+}
+
+// A member of 0.1.0 would not find the imported outcomes, and would run their calls again.
+func TestFormat7NeedsFinalUpgrade(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	old, _ := extract(t, format7, "pebble")
+	dir, facts := extract(t, process.Releases[0], "pebble")
+	c := start(t, dir, facts, func(*chainmail.Config) {})
+	must(t, c.WaitReady(c.ctx))
+	before := coordinator.Of(c.Node).Placement().Delivery
+	err := shop.Command(c.Node, "snapshot", "restore", filepath.Join(old, "full.snap"), "--overwrite", "--yes")
+	if err == nil || !strings.Contains(err.Error(), "cluster upgrade finalize") {
+		t.Errorf("got %v, want a refusal that names cluster upgrade finalize", err)
+	}
+	c.want("delivery after the refusal", before)(coordinator.Of(c.Node).Placement().Delivery, nil)
 }
 
 // With --type, the head of a snapshot of 0.1.0 is like one of format 7.

@@ -13,6 +13,7 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/engine/store/pebble"
@@ -66,6 +67,9 @@ func testRestore(t *testing.T, file string, values map[string]string) {
 		dir, facts := extract(t, release, "pebble")
 		c := startEmpty(t, facts, shop.Types())
 		must(t, shop.Command(c.Node, "snapshot", "restore", filepath.Join(dir, file), "--overwrite", "--yes"))
+		// The lookup would make each call with an idempotency key depend on a second replica set.
+		looksForImports := coordinator.Of(c.Node).Placement().Delivery.ImportsUntil > 0
+		c.want("lookup of imported outcomes", release == format7)(looksForImports, nil)
 		c.checkStored(values)
 		c.finishWork()
 	})

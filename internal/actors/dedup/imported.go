@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+	"strings"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
@@ -16,11 +17,8 @@ import (
 // snapshot.Chain.Converted. That format has only a hash of the actor and the idempotency key. So the
 // restore cannot give an outcome to its actor, and each call must look for it until the last one expires.
 
-// ImportedPrefix begins the names of the imported records and of ImportMarker.
+// ImportedPrefix begins the names of the imported records.
 const ImportedPrefix = "@call/"
-
-// ImportMarker is the key whose MovedPage tells until when imported records may have outcomes.
-var ImportMarker = protocol.Key{Type: protocol.OutcomeType, Name: ImportedPrefix + ".marker"}
 
 const (
 	// ImportedMessageType is the type of the message in an imported Outcome. It means that the two other
@@ -35,6 +33,19 @@ const (
 func ImportedRecordKey(q *protocol.Request) protocol.Key {
 	name := base64.RawURLEncoding.EncodeToString(hashOfFormat7(q.Key.Type, q.Key.Name, q.IdempotencyKey))
 	return protocol.Key{Type: protocol.OutcomeType, Name: ImportedPrefix + name}
+}
+
+// IsImported reports whether a key is an imported record.
+func IsImported(typ, name string) bool {
+	return typ == protocol.OutcomeType && strings.HasPrefix(name, ImportedPrefix)
+}
+
+// ImportExpiresAt returns until when calls must look for the imported record with these pages.
+func ImportExpiresAt(pages map[string][]byte, now due.Wall) due.Wall {
+	if at := Outcome(pages[recordPage]).ExpiresAt(); at != Pending {
+		return at
+	}
+	return now.Add(DefaultRetention)
 }
 
 // CompleteRecord returns the changes that store the result of a call in its Pending record.

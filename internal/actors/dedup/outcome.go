@@ -155,7 +155,8 @@ func (first callHash) isRepeatedBy(q *protocol.Request) bool {
 // time after the first one has expired, so that one write removes many.
 func ExpireOutcomes(state protocol.Pages, now due.Wall) (changes []protocol.Change) {
 	for p := range state.Under(protocol.OutcomePrefix, "") {
-		if min(Outcome(p.Data).ExpiresAt(), due.WallIn(p.Data)) <= now {
+		// A page without a time is damaged. If it were removed, a repeat would run again.
+		if at := due.WallIn(p.Data); at != 0 && min(Outcome(p.Data).ExpiresAt(), at) <= now {
 			changes = append(changes, protocol.Change{Name: p.Name, Delete: true})
 		}
 	}

@@ -117,6 +117,13 @@ func TestRecordKeepsTheLaterOutcome(t *testing.T) {
 	}
 }
 
+func TestOutcomeWithoutTimeDoesNotExpire(t *testing.T) {
+	state := protocol.NewPages([]protocol.Page{{Name: OutcomePage("cut"), Data: firstOutcome[:7]}})
+	if changes := ExpireOutcomes(state, Pending); len(changes) > 0 {
+		t.Errorf("got %+v, want no change", changes)
+	}
+}
+
 // A restore can bring any page.
 func FuzzOutcome(f *testing.F) {
 	f.Add([]byte(firstOutcome))

@@ -19,7 +19,7 @@
 //	delivery.go                               chooses between a call, a durable message and a wake-up
 //	instance.go, builtin.go                   one turn of an application's actor; of kv or counter
 //	turn.go, context.go, redact.go            what a handler may do; its context; keys in its errors
-//	outcomes.go, records.go, imported.go      calls with an idempotency key; older and restored outcomes
+//	outcomes.go, records.go                   calls with an idempotency key; older and restored outcomes
 //	delete.go, watch.go                       an operator's delete; watchers and change feeds
 //
 // These store its state:

@@ -35,7 +35,6 @@ import (
 //	timer message      the timer            the answer             Close
 //	delivery call      an endpoint          the answer             Close
 //	read of a record   takeLookup           the answer             Close
-//	read of the marker mayHaveImports       the answer             Close
 //	move of outcomes   dispatch, runOnce    enough have moved      Close
 //	OnDeactivate       Ended                its return             Close
 type Host struct {
@@ -55,7 +54,6 @@ type Host struct {
 
 	stats        Stats
 	recordWrites *semaphore.Weighted // see maxRecordWrites
-	importMarker importMarker
 
 	process atomic.Uint64 // see messages.Env.Process
 	lastJob atomic.Uint64

@@ -39,9 +39,6 @@ func (h *Host) runRecord(e *protocol.Execute) *protocol.Executed {
 	switch e.Method {
 	case protocol.ReadOutcomeMethod:
 		x.Body = dedup.ReadRecord(e.State)
-		if e.Key == dedup.ImportMarker {
-			x.Body, _ = e.State.Data(dedup.MovedPage)
-		}
 	case protocol.WriteOutcomeMethod:
 		moving, err := dedup.ParseMoving(e.Body)
 		if err != nil { // after a success, the actor would remove the outcome
@@ -226,7 +223,7 @@ func (h *Host) recordsOf(e *protocol.Execute, page string, now due.Wall) (record
 	if dedup.MayHaveRecords(e.State, now) {
 		records = append(records, dedup.RecordKey(e.Key, page))
 	}
-	if h.mayHaveImports(e, now) {
+	if now < due.Wall(e.Delivery.ImportsUntil) {
 		records = append(records, dedup.ImportedRecordKey(&e.Request))
 	}
 	return records

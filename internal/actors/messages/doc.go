@@ -31,7 +31,7 @@
 //	@msg/dead/ID             a Message that has failed: a dead letter, kept for due.DeadLetterTTL
 //
 // A page that cannot be decoded is logged and listed, and stays until an operator discards it. It
-// holds up its own queue, and nothing else.
+// holds up its own queue, and nothing else. A reminder also ends when its key expires.
 //
 // # Snapshots and restores
 //

@@ -170,7 +170,7 @@ func (o *Outbox) releaseDelayed(log Log) {
 // expireDeadLetters removes the dead letters that are older than due.DeadLetterTTL.
 func (o *Outbox) expireDeadLetters() {
 	for p := range o.e.State.Under(protocol.DeadLetterPrefix, "") {
-		if due.At(p.Name, p.Data) <= o.now {
+		if at := due.At(p.Name, p.Data); at != 0 && at <= o.now {
 			o.remove(p.Name)
 		}
 	}

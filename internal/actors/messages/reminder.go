@@ -142,6 +142,9 @@ func Expire(e *protocol.Execute, env Env) *protocol.Executed {
 	out := NewOutbox(e, env)
 	for p := range e.State.Under(due.ReminderPrefix, "") {
 		r, ok := ParseReminder(p.Data)
+		if !ok {
+			env.Log.Undecodable(e.Key)
+		}
 		repeats := r.Every > 0 || r.Cron != ""
 		if ok && !repeats && !protocol.IsInternal(r.Method) {
 			name := p.Name[len(due.ReminderPrefix):]

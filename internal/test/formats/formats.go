@@ -45,7 +45,7 @@ func Check(t *testing.T, types map[string]reflect.Type) {
 		}
 	}
 	if len(unlisted) > 0 {
-		t.Errorf("older members do not know these fields; list them for an unreleased cluster version, "+
+		t.Errorf("older members do not know these fields; list them for a new cluster version, "+
 			"as docs/internals/formats.md says:\n%s", strings.Join(slices.Sorted(maps.Keys(unlisted)), "\n"))
 	}
 }
