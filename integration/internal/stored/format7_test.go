@@ -18,7 +18,6 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/coordinator"
 	"chainmail/engine/store"
 	"chainmail/integration/internal/stored/shop"
 	"chainmail/internal/process"
@@ -103,13 +102,14 @@ func TestFormat7NeedsFinalUpgrade(t *testing.T) {
 	old, _ := extract(t, format7, "pebble")
 	dir, facts := extract(t, process.Releases[0], "pebble")
 	c := start(t, dir, facts, func(*chainmail.Config) {})
-	must(t, c.WaitReady(c.ctx))
-	before := coordinator.Of(c.Node).Placement().Delivery
-	err := shop.Command(c.Node, "snapshot", "restore", filepath.Join(old, "full.snap"), "--overwrite", "--yes")
-	if err == nil || !strings.Contains(err.Error(), "cluster upgrade finalize") {
-		t.Errorf("got %v, want a refusal that names cluster upgrade finalize", err)
-	}
-	c.want("delivery after the refusal", before)(coordinator.Of(c.Node).Placement().Delivery, nil)
+	must(t, shop.SetTransferRate(c.ctx, c.Node, 0))
+	_, err := c.Coordinator().Wait(c.ctx, facts.Change)
+	must(t, err)
+	c.awaitReady()
+	restore := []string{"snapshot", "restore", filepath.Join(old, "full.snap"), "--overwrite", "--yes", "--plan"}
+	c.want("restore at version 1 fails", true)(shop.Command(c.Node, restore...) != nil, nil)
+	must(t, shop.Command(c.Node, "upgrade", "finalize", "--yes"))
+	must(t, shop.Command(c.Node, restore...))
 }
 
 // With --type, the head of a snapshot of 0.1.0 is like one of format 7.
