@@ -36,7 +36,8 @@ import (
 	"chainmail/transport"
 )
 
-// Config holds the settings of a Node. Fields with the zero value take the defaults named below.
+// Config holds the settings of a Node. It needs DataDir or Dev. Other fields with the zero value take
+// the defaults named below.
 //
 // Common settings are top-level fields, as in http.Server and tls.Config, so that a typical
 // configuration is one short literal. Rarely changed settings are grouped in nested structs.
@@ -44,7 +45,7 @@ type Config struct {
 	NodeID      string // member ID; default: generated once and saved in the file node-id in DataDir
 	Version     string // version of your application; `cluster status`, `upgrade status` and the console show it
 	ClusterName string // default "default"; members of a cluster with another name are refused
-	DataDir     string // "": nothing is persisted, not even the Raft log, so the cluster is lost if a majority of the voters stops
+	DataDir     string // directory of the Raft log and the copies; required, unless Dev is set or Store is "memory"
 	BindAddr    string // host:port of the transport; default 127.0.0.1:8621
 	Advertise   string // host or host:port that others dial; default: the bound address
 	HTTPAddr    string // address of the HTTP API as others reach it: host:port, or host:port/prefix; package httpapi serves it
@@ -73,7 +74,7 @@ type Config struct {
 	Raft       Raft
 	Limits     Limits
 	Transfer   admin.TransferLimits // used only when the cluster is formed
-	Store      string               // "memory", "pebble" or "postgres"; default "pebble" with a DataDir, else "memory"
+	Store      string               // StorePebble, which is the default, StorePostgres or StoreMemory
 	StoreDSN   string               // the PostgreSQL database: a URL or key=value pairs, as for libpq
 	TLS        TLS
 	// ClusterKeys are shared secrets, of at least 32 bytes each, that authenticate members. A
@@ -182,9 +183,11 @@ const TLSInsecure = "insecure"
 
 // Values of Config.Store.
 const (
-	StoreMemory   = "memory"
 	StorePebble   = "pebble"   // files in DataDir
 	StorePostgres = "postgres" // the database of StoreDSN, with one schema for each member; import package engine/store/postgres, too
+	// StoreMemory loses a key when all its replicas stop at once. Without a DataDir, the Raft log is in
+	// memory too, and the cluster is lost if a majority of the voters stops.
+	StoreMemory = "memory"
 )
 
 const (
@@ -204,17 +207,21 @@ func (c *Config) complete() error {
 	}
 	c.ClusterName = cmp.Or(c.ClusterName, transport.DefaultCluster)
 	c.BindAddr = cmp.Or(c.BindAddr, defaultBind)
-	if c.Store == "" {
-		c.Store = StoreMemory
-		if c.DataDir != "" {
-			c.Store = StorePebble
-		}
-	}
+	c.Store = c.storeOrDefault()
 	c.Weight = cmp.Or(c.Weight, 1)
 	c.IdempotencyRetention = cmp.Or(c.IdempotencyRetention, dedup.DefaultRetention)
 	c.Membership.DownAfter = cmp.Or(c.Membership.DownAfter, time.Second)
 	c.Membership.RemoveDownAfter = cmp.Or(c.Membership.RemoveDownAfter, 5*time.Minute)
 	return c.Check()
+}
+
+// storeOrDefault returns the store to use. A forgotten setting never selects memory, because nothing
+// would show that until all keys are gone.
+func (c *Config) storeOrDefault() string {
+	if c.Dev {
+		return cmp.Or(c.Store, StoreMemory)
+	}
+	return cmp.Or(c.Store, StorePebble)
 }
 
 // Check returns an error if settings are invalid or contradict each other. It reads no files.
@@ -223,8 +230,9 @@ func (c *Config) Check() error {
 	switch {
 	case !slices.Contains([]string{"", StoreMemory, StorePebble, StorePostgres}, c.Store):
 		return bad("store %q is not known; use %q, %q or %q", c.Store, StoreMemory, StorePebble, StorePostgres)
-	case (c.Store == StorePebble || c.Store == StorePostgres) && c.DataDir == "":
-		return bad("store %q needs a data_dir: the log of the cluster is kept there", c.Store)
+	case c.storeOrDefault() != StoreMemory && c.DataDir == "":
+		return bad("store %q needs a data_dir (Config.DataDir); to keep nothing on disk, choose dev or the store %q",
+			c.storeOrDefault(), StoreMemory)
 	case (c.Store == StorePostgres) != (c.StoreDSN != ""):
 		return bad("store %q and a dsn need each other", StorePostgres)
 	case c.Store == StorePostgres && store.Postgres == nil:
@@ -264,7 +272,7 @@ func (c *Config) Check() error {
 		return err
 	}
 	for _, t := range types {
-		if t.Durable && (c.Store == StoreMemory || c.Store == "" && c.DataDir == "") {
+		if t.Durable && c.storeOrDefault() == StoreMemory {
 			return bad("actor type %q is durable, but the store is %q; choose %q or %q", t.Name, StoreMemory, StorePebble, StorePostgres)
 		}
 	}

@@ -2,6 +2,7 @@ package chainmail_test
 
 import (
 	"net"
+	"strings"
 	"testing"
 
 	"chainmail"
@@ -9,7 +10,8 @@ import (
 
 func TestAdvertiseTakesIPv6WithOrWithoutBrackets(t *testing.T) {
 	for _, advertise := range []string{"::1", "[::1]", "[::1]:1"} {
-		n, err := chainmail.Start(t.Context(), chainmail.Config{BindAddr: "127.0.0.1:0", Advertise: advertise})
+		cfg := chainmail.Config{BindAddr: "127.0.0.1:0", Advertise: advertise, Store: chainmail.StoreMemory}
+		n, err := chainmail.Start(t.Context(), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -17,5 +19,28 @@ func TestAdvertiseTakesIPv6WithOrWithoutBrackets(t *testing.T) {
 			t.Errorf("advertise = %q: got the address %s, want the host ::1", advertise, n.Addr())
 		}
 		n.Close()
+	}
+}
+
+func TestStartKeepsNothingOnlyIfAskedTo(t *testing.T) {
+	for name, x := range map[string]struct {
+		cfg       chainmail.Config
+		isRefused bool
+	}{
+		"default":  {chainmail.Config{}, true},
+		"founder":  {chainmail.Config{BootstrapExpect: 1}, true},
+		"pebble":   {chainmail.Config{Store: chainmail.StorePebble}, true},
+		"memory":   {chainmail.Config{Store: chainmail.StoreMemory}, false},
+		"dev":      {chainmail.Config{Dev: true}, false},
+		"data dir": {chainmail.Config{DataDir: t.TempDir()}, false},
+	} {
+		x.cfg.BindAddr = "127.0.0.1:0"
+		n, err := chainmail.Start(t.Context(), x.cfg)
+		if err == nil {
+			n.Close()
+		}
+		if (err != nil) != x.isRefused || x.isRefused && !strings.Contains(err.Error(), "Config.DataDir") {
+			t.Errorf("%s: got %v, want a refusal that names DataDir: %t", name, err, x.isRefused)
+		}
 	}
 }

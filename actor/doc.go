@@ -22,7 +22,7 @@
 //		Balance  = actor.Query(Accounts, "balance", balance)
 //	)
 //
-//	node, err := chainmail.Start(ctx, chainmail.Config{Types: []actor.Registered{Accounts}})
+//	node, err := chainmail.Start(ctx, chainmail.Config{Dev: true, Types: []actor.Registered{Accounts}})
 //	sum, err := Deposit.Ask(ctx, node, "alice", 10)
 //
 // The caller is answered after the handler's changes are committed to the key's replicas. If the

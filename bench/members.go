@@ -26,7 +26,9 @@ func settings(id, dir string, join ...string) chainmail.Config {
 	c := chainmail.Config{NodeID: id, BindAddr: "127.0.0.1:0", RetryJoin: join, Raft: chainmail.Raft{Heartbeat: time.Second},
 		Membership: chainmail.Membership{RemoveDownAfter: -1}, Types: types, IdempotencyRetention: retention}
 	c.Limits.Memory, _ = strconv.ParseInt(os.Getenv(memoryVariable), 10, 64) // 0 if it is not set
-	if dir != "" {
+	if dir == "" {
+		c.Store = chainmail.StoreMemory
+	} else {
 		c.DataDir = filepath.Join(dir, id)
 	}
 	return c

@@ -75,7 +75,7 @@ func TestConsole(t *testing.T) {
 		<-ctx.Done()
 		return actor.None{}, ctx.Err()
 	})
-	cfg := chainmail.Config{Types: []actor.Registered{stuck}, HTTPAddr: "127.0.0.1:1/ops"}
+	cfg := chainmail.Config{Types: []actor.Registered{stuck}, HTTPAddr: "127.0.0.1:1/ops", Store: chainmail.StoreMemory}
 	cfg.Raft.Heartbeat, cfg.Membership.DownAfter = 2*time.Second, 3*time.Second // the browser needs much processor time
 	nodes, err := local.Start(ctx, cfg, "a", "b", "c")
 	if err != nil {

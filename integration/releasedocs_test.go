@@ -24,6 +24,12 @@ var documentTests = map[string][]string{
 		"TestClusterOnOneMachine", "TestBook"},
 }
 
+// upgradeSteps has, by release, the script that applies the upgrade steps of the changelog to its examples.
+var upgradeSteps = map[string]string{
+	// These examples have no DataDir, so they must choose the store "memory".
+	"0.1.0": `perl -pi -e 's/chainmail.Config\{/$&Store: "memory", /' examples/consumer/main.go examples/embed/*.go`,
+}
+
 // The examples, snippets and commands that each release has shown to its users work with the present
 // code. The release's own tests run them, because only those know its pages. They build whatever
 // they run from their working directory, which has the present code.
@@ -36,6 +42,7 @@ func TestDocumentsOfReleases(t *testing.T) {
 			if err := errors.Join(process.CheckOut(r.Commit, release), process.CheckOut(r.Commit, mixed, shownToUsers...)); err != nil {
 				t.Fatal(err)
 			}
+			mustRun(t, mixed, upgradeSteps[r.Version])
 			removePrintedText(t, filepath.Join(mixed, "docs/operate"))
 
 			t.Run("go test", func(t *testing.T) {

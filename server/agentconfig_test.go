@@ -90,7 +90,7 @@ func TestWrongPortIsNamed(t *testing.T) {
 		t.Errorf("got exit code %d and %q, want the wrong port of --join", code, out)
 	}
 
-	member, err := chainmail.Start(t.Context(), chainmail.Config{BindAddr: "127.0.0.1:0"})
+	member, err := chainmail.Start(t.Context(), chainmail.Config{BindAddr: "127.0.0.1:0", Store: chainmail.StoreMemory})
 	if err != nil {
 		t.Fatal(err)
 	}

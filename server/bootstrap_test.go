@@ -48,6 +48,7 @@ func (a *agents) start(id string, edit func(*chainmail.Config)) *chainmail.Node 
 	n, err := a.net.Start(id, func(c *chainmail.Config) {
 		machine.Of(c).Network = aliasHost{machine.Of(c).Network}
 		c.DataDir = ""
+		c.Store = chainmail.StoreMemory
 		if edit != nil {
 			edit(c)
 		}

@@ -63,7 +63,7 @@ func TestLeaveWithTLS(t *testing.T) {
 	cluster := log.wait(t, `member is running.* cluster=(\S+)`)[1]
 	enter := func(id string) *chainmail.Node {
 		n, err := chainmail.Start(ctx, chainmail.Config{NodeID: id, ClusterName: "prod", BindAddr: "127.0.0.1:0",
-			RetryJoin: []string{cluster}, TLS: files("member", id),
+			RetryJoin: []string{cluster}, TLS: files("member", id), Store: chainmail.StoreMemory,
 			Replicas: 1, Types: []actor.Registered{lock.Type, queue.Type},
 			Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}})
 		if err != nil {
@@ -176,7 +176,7 @@ func TestAgentKeepsServingAfterAbortedLeave(t *testing.T) {
 	web := httptest.NewUnstartedServer(nil)
 	defer web.Close()
 	b, err := chainmail.Start(t.Context(), chainmail.Config{
-		NodeID: "b", BindAddr: "127.0.0.1:0", HTTPAddr: web.Listener.Addr().String(),
+		NodeID: "b", BindAddr: "127.0.0.1:0", HTTPAddr: web.Listener.Addr().String(), Store: chainmail.StoreMemory,
 		Types:     []actor.Registered{lock.Type, queue.Type},
 		RetryJoin: log.wait(t, `member is running.* cluster=(\S+)`)[1:],
 		Raft:      chainmail.Raft{Heartbeat: 300 * time.Millisecond},

@@ -92,7 +92,8 @@ func TestMayStopWaitsForTheAgentToListen(t *testing.T) {
 }
 
 func TestProcessOutsideAClusterMayStopAtOnce(t *testing.T) {
-	n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "new", BindAddr: "127.0.0.1:0"})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "new", BindAddr: "127.0.0.1:0",
+		Store: chainmail.StoreMemory})
 	if err != nil {
 		t.Fatal(err)
 	}

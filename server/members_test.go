@@ -15,7 +15,8 @@ import (
 // When join returns, every member can plan a change that adds the new one.
 func TestJoinedMemberCanBeAdded(t *testing.T) {
 	start := func(id string, edit func(*chainmail.Config)) (n *chainmail.Node, url string) {
-		cfg := chainmail.Config{NodeID: id, BindAddr: "127.0.0.1:0", Replicas: 1, Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}}
+		cfg := chainmail.Config{NodeID: id, BindAddr: "127.0.0.1:0", Replicas: 1, Store: chainmail.StoreMemory,
+			Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}}
 		edit(&cfg)
 		n, err := chainmail.Start(t.Context(), cfg)
 		if err != nil {

@@ -60,6 +60,7 @@ func TestHangUpWhileLeaving(t *testing.T) {
 	addr, log := agentOf(t, "")
 	b, err := chainmail.Start(t.Context(), chainmail.Config{
 		NodeID: "b", BindAddr: "127.0.0.1:0", Types: []actor.Registered{lock.Type, queue.Type},
+		Store:     chainmail.StoreMemory,
 		RetryJoin: log.wait(t, `member is running.* cluster=(\S+)`)[1:],
 		Raft:      chainmail.Raft{Heartbeat: 300 * time.Millisecond},
 	})

@@ -148,7 +148,8 @@ func TestDamagedSnapshotRestoresNothing(t *testing.T) {
 
 // A member without a cluster has nothing to save. An empty snapshot would look like a good backup.
 func TestSnapshotNeedsCluster(t *testing.T) {
-	n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "alone", BindAddr: "127.0.0.1:0"})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "alone", BindAddr: "127.0.0.1:0",
+		Store: chainmail.StoreMemory})
 	if err != nil {
 		t.Fatal(err)
 	}

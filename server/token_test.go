@@ -31,7 +31,8 @@ func TestClusterKeyFile(t *testing.T) {
 		keys  [][]byte
 		joins bool
 	}{{"b", nil, false}, {"c", [][]byte{[]byte(strings.Repeat("x", 32))}, false}, {"d", [][]byte{[]byte(now), []byte(next)}, true}} {
-		n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: c.id, BindAddr: "127.0.0.1:0", ClusterKeys: c.keys})
+		n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: c.id, BindAddr: "127.0.0.1:0", ClusterKeys: c.keys,
+			Store: chainmail.StoreMemory})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -140,7 +140,7 @@ func main() {
 
 func run(ctx context.Context) error {
 	in := &input{rows: parse(), progress: make(chan position)}
-	cfg := chainmail.Config{Types: []actor.Registered{consumers}, Dependencies: []any{in}}
+	cfg := chainmail.Config{Types: []actor.Registered{consumers}, Dependencies: []any{in}, Store: chainmail.StoreMemory}
 	nodes, err := local.Start(ctx, cfg, "a", "b", "c")
 	if err != nil {
 		return err

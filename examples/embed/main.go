@@ -74,6 +74,7 @@ func start(ctx context.Context, cfg chainmail.Config, addr string) (*host, error
 	}
 	cfg.HTTPAddr = l.Addr().String() + operations
 	cfg.Types = []actor.Registered{carts}
+	cfg.Store = chainmail.StoreMemory // the carts end with the last host; set DataDir instead to keep them
 	// A leaving member serves until other members have its carts. Then it calls OnRemoved, so
 	// that the last requests are still answered here.
 	cfg.OnRemoved = func(ctx context.Context) { h.http.Shutdown(ctx) }

@@ -267,7 +267,8 @@ func TestRights(t *testing.T) {
 // A member that has not joined yet accepts only admins and itself. Otherwise it would pass on
 // requests of strangers to the cluster.
 func TestRightsBeforeJoining(t *testing.T) {
-	n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "new", BindAddr: "127.0.0.1:0"})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "new", BindAddr: "127.0.0.1:0",
+		Store: chainmail.StoreMemory})
 	if err != nil {
 		t.Fatal(err)
 	}
