@@ -11,6 +11,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/actor/cron"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/internal/machine"
@@ -80,6 +81,9 @@ func TestExpiryWaitsForEarlierReminders(t *testing.T) {
 			if got := deadLetterIDs(t, c); !slices.Equal(got, []string{"reminder:busy", "reminder:too late"}) {
 				t.Errorf("after %s: got the dead letters %q, want those of the busy and the late reminder", name, got)
 			}
+			for _, id := range deadLetterIDs(t, c) {
+				must(0, c.Any().Admin().Messages().Discard(t.Context(), admin.Address{Type: "mailer", Key: "k"}, id))
+			}
 		}
 	})
 }
@@ -92,8 +96,8 @@ func TestRemindersWithOneNameKeepTheirDeadLetters(t *testing.T) {
 			must(set.Ask(t.Context(), c, "k", []alarm{{Name: "r", Text: text}}))
 			c.Skip(time.Minute)
 		}
-		if got := deadLetterIDs(t, c); len(got) != 2 {
-			t.Errorf("got the dead letters %q, want one for each of the two messages", got)
+		if got := deadLetterIDs(t, c); len(got) != 4 {
+			t.Errorf("got the dead letters %q, want one for each of the four reminders", got)
 		}
 	})
 }
@@ -158,24 +162,33 @@ func TestDiscardedDelayedMessageGoesToOnFailure(t *testing.T) {
 	})
 }
 
-func TestDeadLettersExpire(t *testing.T) {
-	const day = 24 * time.Hour
+func TestDeadLettersStay(t *testing.T) {
 	m := newMailer()
 	bubble(t, 1, []actor.Registered{m.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
-		for range 2 {
-			must(m.post.Ask(t.Context(), c, "deleted", letter{To: "b", Texts: []string{"declined"}, ThenDelete: true}))
-			must(m.post.Ask(t.Context(), c, "kept", letter{To: "b", Texts: []string{"declined"}}))
-			c.Skip(day)
+		must(m.post.Ask(t.Context(), c, "deleted", letter{To: "b", Texts: []string{"declined"}, ThenDelete: true}))
+		must(m.post.Ask(t.Context(), c, "kept", letter{To: "b", Texts: []string{"declined"}}))
+		must(m.post.Ask(t.Context(), c, "kept", letter{To: "b", Texts: []string{"wakes it"}, Delay: 365 * 24 * time.Hour}))
+		c.Skip(400 * 24 * time.Hour)
+		if got := deadLetterIDs(t, c); len(got) != 2 {
+			t.Errorf("got the dead letters %q, want two", got)
 		}
-		c.Skip(28*day - time.Hour)
-		for i, want := range []int{4, 2, 0} {
-			if got := deadLetterIDs(t, c); len(got) != want {
-				t.Errorf("on day %d: got the dead letters %q, want %d", 30+i, got, want)
-			}
-			c.Skip(day)
+		if got := fmt.Sprint(listed(t, c.Any(), "mailer")); got != "[b kept]" {
+			t.Errorf("got the keys %s, want [b kept]", got)
 		}
-		if got := fmt.Sprint(listed(t, c.Any(), "mailer")); got != "[kept]" {
-			t.Errorf("got the keys %s, want [kept]", got)
+	})
+}
+
+func TestFailedTicksShareDeadLetterOnlyWithEqualMessage(t *testing.T) {
+	m := newMailer()
+	set := handleAlarms(m)
+	bubble(t, 1, []actor.Registered{m.typ, cron.Type}, func(t *testing.T, c *chainmailtest.Cluster) {
+		for _, text := range []string{"declined", "plain"} {
+			must(set.Ask(t.Context(), c, "k", []alarm{{Name: "r", Text: text, Every: time.Minute}}))
+			must(0, cron.Schedule(t.Context(), c, "job", "* * * * *", "", m.take, "other", text))
+			c.Skip(3*time.Minute + 15*time.Second)
+		}
+		if got := deadLetterIDs(t, c); len(got) != 4 {
+			t.Errorf("got the dead letters %q, want one for each message of the reminder and of the job", got)
 		}
 	})
 }

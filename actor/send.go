@@ -21,8 +21,8 @@ import (
 //     same holds for a method that only some members have yet. Later messages of the sender to that key wait.
 //   - Any other error, a panic, or the death of the process: it has failed after 3 attempts.
 //
-// A message that has failed goes to OnFailure, or becomes a dead letter, which an operator can retry or
-// discard. It is deleted after 30 days. Later messages continue.
+// A message that has failed goes to OnFailure, or becomes a dead letter, which stays until an operator
+// retries or discards it. Later messages continue.
 //
 // Send fails with rpc.ErrOverloaded if the sender has 1 MiB of undelivered messages and dead letters, unless
 // the handler itself runs a durable message. It fails with rpc.ErrRejected if the encoded req has more than

@@ -6,7 +6,7 @@
 //
 //	err := cron.Schedule(ctx, node, "weekly", "0 7 * * MON", "Europe/Oslo", SendReport, "sales", actor.None{})
 //
-// A job keeps only the last of its messages that have failed as a dead letter.
+// Failed ticks with the same message share one dead letter.
 //
 // A client or a caller of the HTTP API can set a job only for a method that it may call itself. The
 // job stays if that permission is revoked. Only the program's own code and operators can set or run
@@ -159,5 +159,5 @@ func run(ctx context.Context, s *State, _ actor.None) (none actor.None, err erro
 	}
 	c.IsExternal = s.IsExternal || host.Current(ctx).IsExternal()
 	s.Runs++
-	return none, host.Send(ctx, c, host.SendOptions{Tag: "tick"}) // one dead letter at most, so that they cannot fill the outbox
+	return none, host.Send(ctx, c, host.SendOptions{Tag: "tick"}) // so that equal dead letters do not fill the outbox
 }

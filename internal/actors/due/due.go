@@ -54,24 +54,8 @@ const (
 	DelayedPrefix  = protocol.MessagePrefix + "delayed/" // messages that enter their queues at that time
 )
 
-// DeadLetterTTL is how long a dead letter is kept. Without a limit, dead letters would keep
-// deleted keys in the store, and fill their outboxes permanently. A month outlasts an operator's
-// vacation.
-const DeadLetterTTL = 30 * 24 * time.Hour
-
-// timedPrefixes has all pages with work that becomes due.
-var timedPrefixes = [...]string{protocol.ExpiryPage, ReminderPrefix, DelayedPrefix, protocol.DeadLetterPrefix,
-	protocol.OutcomePrefix}
-
-// At returns when the work of a page is due, or 0 if it has no data. A dead letter begins with
-// the time of its failure, and is due when it expires.
-func At(page string, data []byte) Wall {
-	at := WallIn(data)
-	if at != 0 && strings.HasPrefix(page, protocol.DeadLetterPrefix) {
-		return at.Add(DeadLetterTTL)
-	}
-	return at
-}
+// timedPrefixes has all pages with work that becomes due. The data of each begins with that time.
+var timedPrefixes = [...]string{protocol.ExpiryPage, ReminderPrefix, DelayedPrefix, protocol.OutcomePrefix}
 
 func isTimed(page string) bool {
 	return protocol.IsInternal(page) &&
@@ -124,8 +108,8 @@ func Deletes(changes []protocol.Change) bool {
 	return slices.ContainsFunc(changes, func(c protocol.Change) bool { return c.Delete && c.Name == "" })
 }
 
-// Update makes sure that a key is woken in time for the earliest work of its pages
-// (see At). If necessary, it adds a new wake-up time (protocol.DuePage) to x.Changes. Normal
+// Update makes sure that a key is woken in time for the earliest work of its pages.
+// If necessary, it adds a new wake-up time (protocol.DuePage) to x.Changes. Normal
 // writes only move that time earlier, so renewing a TTL does not write the store's index. Deletes
 // and wake-ups compute the exact time.
 func Update(e *protocol.Execute, x *protocol.Executed) {
@@ -141,16 +125,16 @@ func Update(e *protocol.Execute, x *protocol.Executed) {
 	} else {
 		for _, prefix := range timedPrefixes {
 			for p := range e.State.Under(prefix, "") {
-				times[p.Name] = At(p.Name, p.Data)
+				times[p.Name] = WallIn(p.Data)
 			}
 		}
 	}
 	for _, ch := range x.Changes {
 		if ch.Name == "" {
-			// A delete removes only the state. Delayed messages, dead letters and outcomes stay due.
+			// A delete removes only the state. Delayed messages and outcomes stay due.
 			maps.DeleteFunc(times, func(page string, _ Wall) bool { return protocol.IsStatePage(page) })
 		} else if isTimed(ch.Name) {
-			times[ch.Name] = At(ch.Name, ch.Data)
+			times[ch.Name] = WallIn(ch.Data)
 		}
 	}
 	due, onlyExpires := Wall(0), true

@@ -81,16 +81,10 @@ func (h *Host) finishWrite(e *protocol.Execute, x *protocol.Executed) *protocol.
 	due.Update(e, x)
 	h.addChangeMessages(e, x)
 	for _, ch := range x.Changes {
-		if !strings.HasPrefix(ch.Name, protocol.DeadLetterPrefix) {
-			continue
-		}
-		if !ch.Delete && h.mayLog(e.Key.Type+" dead letter") {
+		isDeadLetter := !ch.Delete && strings.HasPrefix(ch.Name, protocol.DeadLetterPrefix)
+		if isDeadLetter && h.mayLog(e.Key.Type+" dead letter") {
 			h.log.Warn("message has become a dead letter; see: cluster messages list --dead",
 				"key", e.Key.Hashed(), "version", e.Version)
-		}
-		hasExpired := ch.Delete && protocol.MethodOf(e.Method).IsWakeUp // not removed by an operator
-		if hasExpired && h.mayLog(e.Key.Type+" expired dead letter") {
-			h.log.Warn("dead letter has expired", "key", e.Key.Hashed(), "version", e.Version)
 		}
 	}
 	// A notification may be lost: protocol.ResumeMethod repeats it while the message is in the outbox.

@@ -34,8 +34,8 @@ type Message struct {
 	// original message's Outcome.
 	Cause     string
 	CauseCode uint16
-	// Tag is chosen by the sender, and is copied to the message to ReplyTo or OnFailure. Of the dead letters
-	// with one Tag, a key keeps only the last.
+	// Tag is chosen by the sender, and is copied to the message to ReplyTo or OnFailure. Equal messages
+	// with one Tag repeat each other, and share one dead letter.
 	Tag   string
 	Error string // of a dead letter: its own error
 }

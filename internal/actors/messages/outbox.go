@@ -95,13 +95,14 @@ func (o *Outbox) remove(page string) {
 	o.changes = append(o.changes, protocol.Change{Name: page, Delete: true})
 }
 
-// keepDeadLetter stores m as a dead letter. It replaces one with the same ID.
+// keepDeadLetter stores m as a dead letter.
 func (o *Outbox) keepDeadLetter(m Message, why string) {
+	if m.Tag != "" {
+		// The ID covers all that a retry would send, so only a repetition replaces a dead letter.
+		m.ID = "tag:" + hash(m.Tag, m.To.Type, m.To.Name, m.Method, string(m.Body), m.Origin.Type, m.Origin.Name, m.Cause)
+	}
 	m.At = o.now
 	m.Error = why
-	if m.Tag != "" {
-		m.ID = "tag:" + m.Tag
-	}
 	o.put(protocol.DeadLetterPrefix+m.ID, &m)
 }
 
@@ -164,15 +165,6 @@ func (o *Outbox) releaseDelayed(log Log) {
 		}
 		o.enqueue(&m)
 		o.remove(p.Name)
-	}
-}
-
-// expireDeadLetters removes the dead letters that are older than due.DeadLetterTTL.
-func (o *Outbox) expireDeadLetters() {
-	for p := range o.e.State.Under(protocol.DeadLetterPrefix, "") {
-		if at := due.At(p.Name, p.Data); at != 0 && at <= o.now {
-			o.remove(p.Name)
-		}
 	}
 }
 

@@ -48,6 +48,8 @@ func ParseReminder(data []byte) (r Reminder, ok bool) {
 	return r, ok
 }
 
+func (r *Reminder) repeats() bool { return r.Every > 0 || r.Cron != "" }
+
 // message returns the named reminder as a message to its own key, for listings and dead letters.
 // Its Error is that of the last attempt.
 func (r *Reminder) message(key protocol.Key, name string) Message {
@@ -72,12 +74,10 @@ func ParseListed(key protocol.Key, page string, data []byte) (Message, Status, e
 type Schedule func(r *Reminder, now due.Wall) due.Wall
 
 // RunDue does the scheduled work of a key that has been woken. It queues the delayed messages that
-// are due and removes old dead letters, or else runs one due reminder. The core wakes the key
-// again if more is due.
+// are due, or else runs one due reminder. The core wakes the key again if more is due.
 func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 	out := NewOutbox(e, env)
 	out.releaseDelayed(env.Log)
-	out.expireDeadLetters()
 	if len(out.changes) > 0 {
 		return answer(e, nil, out.Take()...)
 	}
@@ -107,13 +107,13 @@ func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 	env.Stats.noteAttempt(x.AppCode, again)
 	if !again {
 		if x.AppCode != 0 {
-			out.keepFailedReminder(r.message(e.Key, name), x.Text)
+			out.keepFailedReminder(name, &r, x.Text)
 		}
 		// A reminder that repeats goes on even if this run has failed.
 		r.Planned = next(&r, env.Now)
 		r.attempts = Attempts{}
 		if r.Planned == 0 && r.Cron != "" { // for example, only the member that set it knows the zone
-			out.keepFailedReminder(r.message(e.Key, name),
+			out.keepFailedReminder(name, &r,
 				fmt.Sprintf("the schedule %q has no next time in the zone %q; set it again", r.Cron, r.Zone))
 		}
 	}
@@ -145,10 +145,9 @@ func Expire(e *protocol.Execute, env Env) *protocol.Executed {
 		if !ok {
 			env.Log.Undecodable(e.Key)
 		}
-		repeats := r.Every > 0 || r.Cron != ""
-		if ok && !repeats && !protocol.IsInternal(r.Method) {
+		if ok && !r.repeats() && !protocol.IsInternal(r.Method) {
 			name := p.Name[len(due.ReminderPrefix):]
-			out.keepFailedReminder(r.message(e.Key, name), "its key has expired before it was due")
+			out.keepFailedReminder(name, &r, "its key has expired before it was due")
 		}
 	}
 	x := due.Expire(e)
@@ -188,12 +187,16 @@ func firstBeforeExpiry(state protocol.Pages) (first *protocol.Page) {
 	return first
 }
 
-// keepFailedReminder stores the message of a reminder as a dead letter. It replaces that of an
-// earlier tick, but not that of another message which had the same reminder name.
-func (o *Outbox) keepFailedReminder(m Message, why string) {
+// keepFailedReminder stores the message of a reminder as a dead letter. Failed ticks with the same
+// message share one, as missed ticks share one run. Any other dead letter of that name stays.
+func (o *Outbox) keepFailedReminder(name string, r *Reminder, why string) {
+	m := r.message(o.e.Key, name)
 	var old Message
-	data, exists := o.e.State.Data(protocol.DeadLetterPrefix + m.ID)
-	if exists && (!decode(data, &old) || old.Method != m.Method || !bytes.Equal(old.Body, m.Body)) {
+	switch data, exists := o.e.State.Data(protocol.DeadLetterPrefix + m.ID); {
+	case !exists:
+	case !r.repeats():
+		m.ID += ":" + hash(o.e.Next.String()) // stamps are never issued twice
+	case !decode(data, &old) || old.Method != m.Method || !bytes.Equal(old.Body, m.Body):
 		m.ID += ":" + hash(m.Method, string(m.Body))
 	}
 	o.keepDeadLetter(m, why)

@@ -3,6 +3,7 @@ package messages
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
@@ -26,5 +27,20 @@ func TestCronWithoutNextTimeLeavesDeadLetter(t *testing.T) {
 	isDeadLetter := func(ch protocol.Change) bool { return ch.Name == protocol.DeadLetterPrefix+"reminder:tick" }
 	if x.AppCode != 0 || !slices.ContainsFunc(x.Changes, isDeadLetter) {
 		t.Errorf("got %q with the changes %v, want success and a dead letter", x.Text, x.Changes)
+	}
+}
+
+// Version 0.1.0 has stored a wake-up for the time at which it would delete a dead letter.
+func TestWakeUpForDeadLetterRemovesOnlyItself(t *testing.T) {
+	const wakeUp = due.Wall(30 * 24 * time.Hour)
+	e := &protocol.Execute{State: protocol.NewPages([]protocol.Page{
+		{Name: protocol.DuePage, Data: wakeUp.Append(nil)},
+		{Name: protocol.DeadLetterPrefix + "id", Data: encode(&Message{At: 1, ID: "id"})},
+	})}
+	e.Method = protocol.DueMethod
+	x := RunDue(e, Env{Now: 2 * wakeUp}, nil)
+	due.Update(e, x)
+	if len(x.Changes) != 1 || x.Changes[0].Name != protocol.DuePage || !x.Changes[0].Delete {
+		t.Errorf("got the changes %v, want only the removal of the wake-up", x.Changes)
 	}
 }
