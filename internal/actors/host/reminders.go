@@ -55,37 +55,65 @@ func (t *Turn) setReminder(m *Method, name string, r messages.Reminder) error {
 			"use Send with Delay", name, t.i.key)
 	}
 	return t.mutate(fmt.Sprintf("reminder %q", name), t.onSuccess(func() []protocol.Change {
-		old := t.reminder(name)
-		isSameSchedule := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone
-		// Another version of the program may have encoded the same message differently.
-		isSameCron := isSameSchedule && r.Method == old.Method &&
-			(bytes.Equal(r.Body, old.Body) || bytes.Equal(r.Body, m.reencode(old.Body)))
-		// Keep the stored reminder, with the count of its attempts. Replace it only if it is planned
-		// after the next tick, which a wrong clock causes.
-		if isSameCron && old.Planned <= r.Planned {
+		next := t.replacement(m, name, r)
+		if reflect.DeepEqual(next, t.reminder(name)) {
 			return nil
 		}
-		// The new schedule continues where the old one is, so that it skips no tick that is overdue.
-		// If this turn runs that tick, it would run twice.
-		isRunning := hostMethodOf(t.e.Method).mayBeReminder && old.HasBegun(t.e)
-		if r.Cron != "" && old.Cron != "" && !isRunning {
-			if first, err := NextTick(r.Cron, r.Zone, old.Planned.Time().Add(-time.Nanosecond)); err == nil {
-				r.Planned = min(r.Planned, due.WallOf(first))
-			}
-		}
-		t.noteReminder(name, r)
-		return []protocol.Change{r.Change(name)}
+		t.noteReminder(name, next)
+		return []protocol.Change{next.Change(name)}
 	}))
+}
+
+// replacement returns the reminder to store when the actor sets r, whose method is m.
+func (t *Turn) replacement(m *Method, name string, r messages.Reminder) messages.Reminder {
+	old := t.reminder(name)
+	isSameCron := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone && m.hasSameMessage(&r, &old)
+	// Keep the stored reminder, with the count of its attempts. Replace it only if it is planned
+	// after the next tick, which a wrong clock causes.
+	if isSameCron && old.Planned <= r.Planned {
+		return old.WithSuccessor(nil)
+	}
+	// Before the handler is called, only OnActivate has run. The program does not choose when that
+	// happens, so it must not cost a tick or its retries.
+	stored, now := t.storedReminder(name), t.i.h.Now()
+	if !t.called && stored.IsDue(now) {
+		if r.Planned <= now && m.hasSameMessage(&r, &stored) { // r begins with the tick that is due already
+			r.Planned = nextTime(&r, now)
+		}
+		return stored.WithSuccessor(&r)
+	}
+	// The new schedule continues where the old one is, so that it skips no tick that is overdue.
+	// If this turn runs that tick, it would run twice.
+	isRunning := hostMethodOf(t.e.Method).mayBeReminder && old.HasBegun(t.e)
+	if r.Cron != "" && old.Cron != "" && !isRunning {
+		if first, err := NextTick(r.Cron, r.Zone, old.Planned.Time().Add(-time.Nanosecond)); err == nil {
+			r.Planned = min(r.Planned, due.WallOf(first))
+		}
+	}
+	return r
+}
+
+// hasSameMessage reports whether old sends the same message as r, a new reminder for m. Another
+// version of the program may have encoded it differently.
+func (m *Method) hasSameMessage(r, old *messages.Reminder) bool {
+	return r.Method == old.Method && (bytes.Equal(r.Body, old.Body) || bytes.Equal(r.Body, m.reencode(old.Body)))
 }
 
 // reminder returns the named reminder after the changes of this turn, or the zero value.
 func (t *Turn) reminder(name string) messages.Reminder {
-	r, isChanged := t.changedReminders[name]
-	if !isChanged {
-		data, _ := t.e.State.Data(due.ReminderPrefix + name)
-		r, _ = messages.ParseReminder(data)
+	if r, isChanged := t.changedReminders[name]; isChanged {
+		return r
 	}
-	return r
+	return t.storedReminder(name)
+}
+
+// storedReminder returns the named reminder before this turn, or the zero value.
+func (t *Turn) storedReminder(name string) messages.Reminder {
+	data, _ := t.e.State.Data(due.ReminderPrefix + name)
+	if r, ok := messages.ParseReminder(data); ok {
+		return r
+	}
+	return messages.Reminder{}
 }
 
 func (t *Turn) noteReminder(name string, r messages.Reminder) {

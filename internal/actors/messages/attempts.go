@@ -44,7 +44,7 @@ const (
 // its last error, and when to try again.
 type Attempts struct {
 	RetryAt due.Wall
-	ID      string // of the message
+	ID      string // of the message; for a reminder, see WithSuccessor
 	Count   int    // attempts that have begun
 	Retries int    // including those that do not count
 	// Running is the Epoch.Number of the activation that is about to make attempt Count, or 0. It is

@@ -42,6 +42,23 @@ func (r *Reminder) Change(name string) protocol.Change {
 // HasBegun reports whether the activation that runs e has begun an attempt to run the reminder.
 func (r *Reminder) HasBegun(e *protocol.Execute) bool { return r.attempts.hasBegun(e) }
 
+// IsDue reports whether the reminder has a tick to run, or to retry.
+func (r *Reminder) IsDue(now due.Wall) bool {
+	return r.Planned != 0 && r.Planned <= now || r.attempts != Attempts{}
+}
+
+// WithSuccessor returns r with the reminder that replaces it once its tick has run or failed. If
+// next is not planned, r then ends. If next is nil, r goes on by its own schedule.
+func (r Reminder) WithSuccessor(next *Reminder) Reminder {
+	// The attempts of a reminder need no message ID, and end with the tick. So that field holds the
+	// successor, in a format that all cluster versions can store.
+	r.attempts.ID = ""
+	if next != nil {
+		r.attempts.ID = string(encode(next))
+	}
+	return r
+}
+
 // ParseReminder decodes the page of a reminder, and reports whether it is well-formed.
 func ParseReminder(data []byte) (r Reminder, ok bool) {
 	ok = decode(data, &r)
@@ -95,6 +112,7 @@ func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 	if r.attempts.hasBegun(e) {
 		env.Stats.lateness.note(r.Planned, env.Now)
 		x, verdict = attempt(e, env.Actor, protocol.Request{Key: e.Key, Method: r.Method, Body: slices.Clone(r.Body)}, nil, 0)
+		r.takeSuccessor(e, x, first.Name)
 	} else if x = r.attempts.begin(e, env.Process, r.Method); x == nil {
 		// Commit the attempt before the handler runs, so that a crash is counted. The reminder stays
 		// due, so the core wakes the key again.
@@ -109,13 +127,7 @@ func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 		if x.AppCode != 0 {
 			out.keepFailedReminder(name, &r, x.Text)
 		}
-		// A reminder that repeats goes on even if this run has failed.
-		r.Planned = next(&r, env.Now)
-		r.attempts = Attempts{}
-		if r.Planned == 0 && r.Cron != "" { // for example, only the member that set it knows the zone
-			out.keepFailedReminder(name, &r,
-				fmt.Sprintf("the schedule %q has no next time in the zone %q; set it again", r.Cron, r.Zone))
-		}
+		out.advanceReminder(name, &r, next)
 	}
 	if again && e.Check([]protocol.Change{r.Change(name)}).Code != protocol.CodeOK { // the key or a disk is full
 		// Without the text, the page does not grow, so the attempt can still be recorded.
@@ -128,6 +140,37 @@ func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 	}
 	x.Changes = append(out.Take(), x.Changes...) // the handler may have replaced the reminder
 	return x
+}
+
+// takeSuccessor handles an attempt x that has changed only the successor of the running reminder. It
+// moves that change from x to r. Otherwise it would overwrite the result of the attempt.
+func (r *Reminder) takeSuccessor(e *protocol.Execute, x *protocol.Executed, page string) {
+	isOwn := func(ch protocol.Change) bool { return ch.Name == page }
+	var last []byte
+	for _, ch := range x.Changes {
+		if isOwn(ch) {
+			last = ch.Data
+		}
+	}
+	if changed, ok := ParseReminder(last); ok && changed.HasBegun(e) {
+		*r = changed
+		x.Changes = slices.DeleteFunc(x.Changes, isOwn)
+	}
+}
+
+// advanceReminder changes r, whose tick has run or failed, to the reminder for the next one. It is
+// not planned if there is none.
+func (o *Outbox) advanceReminder(name string, r *Reminder, next Schedule) {
+	if successor, ok := ParseReminder([]byte(r.attempts.ID)); ok {
+		*r = successor
+		return
+	}
+	r.Planned = next(r, o.now)
+	r.attempts = Attempts{}
+	if r.Planned == 0 && r.Cron != "" { // for example, only the member that set it knows the zone
+		why := fmt.Sprintf("the schedule %q has no next time in the zone %q; set it again", r.Cron, r.Zone)
+		o.keepFailedReminder(name, r, why)
+	}
 }
 
 // DelaysExpiry reports whether an expired key has a reminder that was due by the time of its
