@@ -165,7 +165,8 @@ const _ = uint(transport.MaxPayload - protocol.MaxMessageBytes)
 
 // TLS names the files of a member's certificate. Without them, members use plain TCP. That is
 // allowed only if BindAddr, Advertise and RetryJoin are loopback addresses, so that no other
-// machine can connect, or if Mode is TLSInsecure.
+// machine can connect, or if Mode is TLSInsecure. In the first case, a member on Linux admits only
+// its own user and root, and those who have Config.ClusterKeys or pass Config.AllowClient.
 type TLS struct {
 	Mode                      string // TLSInsecure, or "" to allow plain TCP only on loopback addresses
 	CAFile, CertFile, KeyFile string

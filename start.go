@@ -246,7 +246,7 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 		return err
 	}
 	tc := transport.Config{Listener: l, Dial: n.machine.Network.Dial, TLS: n.tls, Renew: n.cfg.TLS.MaxConnectionAge,
-		Revoked:     n.revoked.Check,
+		Revoked: n.revoked.Check, OwnUserOnly: n.cfg.TLS.Mode != TLSInsecure,
 		ClusterKeys: n.cfg.ClusterKeys, Limits: n.cfg.Limits.transport(), Budget: &n.budget}
 	if may := n.cfg.AllowClient; may != nil {
 		// Clients may then connect without a certificate, so the transport limits a connection until a

@@ -121,7 +121,7 @@ var examples = []example{
 	{"tls cert n1 --host n1.example.com", "Create the certificate of a member"},
 	{"tls cert ada --role admin", "Create one for the command line"},
 	{"tls renew n1.pem", "Replace a certificate before it expires"},
-	{"token monitor.token read", "Create a token that may only read"},
+	{"token monitor.token metrics", "Create a token that may only read the metrics"},
 	{"token web.token ask counter.add", "Create one that may call a single method"},
 
 	{"completion bash > completion.bash", "Write a script to source from ~/.bashrc"},

@@ -15,7 +15,7 @@ import (
 )
 
 func tokenCmd(c *cli) *cobra.Command {
-	cmd := newCommand("token FILE read|operate|ask TYPE.METHOD", cobra.MinimumNArgs(2),
+	cmd := newCommand("token FILE metrics|read|operate|ask TYPE.METHOD", cobra.MinimumNArgs(2),
 		"Create a token in a new file, and print the line that allows it in acl.token_file")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		random := make([]byte, 32)

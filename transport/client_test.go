@@ -45,7 +45,7 @@ func TestRolesAndClasses(t *testing.T) {
 	b := n.start("b", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/b"))), welcomes)
 	tokens := n.start("tokens", &recorder{}, secured(ca.config(ca.issue("chainmail://prod/member/tokens"))),
 		welcomes, func(_ *member, c *Config) { c.AnyClient = func(string, []byte) bool { return true } })
-	for _, role := range []string{RoleMember, RoleAdmin, RoleClient, ""} {
+	for _, role := range []string{RoleMember, RoleAdmin, RoleClient, RoleMetrics, ""} {
 		cert := new(tls.Certificate)
 		if role != "" {
 			cert = ca.issue("chainmail://prod/" + role + "/x")

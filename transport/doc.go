@@ -6,7 +6,7 @@
 //	frames      frame.go, pipe.go, direct.go, stall.go: one-way frames to a member, in lanes
 //	requests    control.go, answer.go, budget.go: requests and their answers
 //	others      heartbeat.go, stream.go: heartbeats, and byte streams for Raft
-//	handshake   handshake.go, hello.go, key.go, tls.go: who may connect
+//	handshake   handshake.go, hello.go, key.go, tls.go, user.go: who may connect
 //	failures    errors.go, refusal.go, conflict.go, wrongport.go: what an operator is told
 //	sockets     conns.go, limits.go, socket_*.go, raw_*.go, wakeup.go, stats.go
 //
@@ -64,6 +64,9 @@
 //
 // This keeps out members of other clusters and casual intruders. It does not protect against an
 // on-path attacker, who can modify everything after the handshake. Only TLS does.
+//
+// Without TLS and a cluster key, a member can ask the system which user has the other end of the
+// connection ([Config.OwnUserOnly]). It answers the HELLO of another user with REFUSED, code 11.
 //
 // Inbound connections are limited; see [Limits]. A connection is unidentified until its HELLO has
 // been accepted. By default there may be 64 unidentified connections, and 8 of them from one

@@ -45,6 +45,9 @@ func (h *handshake) accept() error {
 	if err := h.checkProtocolAndCertificate(self); err != nil {
 		return h.refuse(err)
 	}
+	if err := h.checkUser(); err != nil {
+		return h.refuse(err)
+	}
 	if err := h.checkCluster(); err != nil {
 		h.sendHello(h.peer.class, cfg.Identity()) // lets the dialer detect the conflict too
 		return err
@@ -122,6 +125,11 @@ func (h *handshake) open(ctx context.Context, class Class, member string) error 
 		return fmt.Errorf("wanted member %s, %s answered: %w", member, h.peer.id.Member, ErrWrongMember)
 	}
 	if err := h.authorize(self); err != nil {
+		return err
+	}
+	// Another user may have taken the port of a member that is down. This comes last, because a
+	// listener that reports a conflict has closed its socket, which then has no user.
+	if err := h.checkUser(); err != nil {
 		return err
 	}
 	h.raw.SetDeadline(time.Time{})

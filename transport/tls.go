@@ -20,8 +20,8 @@ import (
 const DefaultCluster = "default"
 
 // TLS configures mutual TLS. A certificate identifies its holder by the URI chainmail://<cluster
-// name>/<role>/<member id>, where the role is member, client or admin. Clients may only open
-// connections of class client. Admins use the HTTP API.
+// name>/<role>/<member id>, where the role is member, client, admin or metrics. Clients may only
+// open connections of class client. The last two roles are for the HTTP API.
 type TLS struct {
 	Cluster string // the cluster's name, as in the certificates
 	// Roots and Certificate are called for each handshake, so that renewed certificates are used
@@ -36,15 +36,16 @@ type TLS struct {
 const alpn = "chainmail/1"
 
 // The roles that a certificate can give its holder: a member of the cluster, a user of the HTTP
-// admin API, or a client.
+// admin API, a client, or a scraper of metrics.
 const (
-	RoleMember = "member"
-	RoleAdmin  = "admin"
-	RoleClient = "client"
+	RoleMember  = "member"
+	RoleAdmin   = "admin"
+	RoleClient  = "client"
+	RoleMetrics = "metrics"
 )
 
 // Roles returns all roles that a certificate can give its holder.
-func Roles() []string { return []string{RoleMember, RoleAdmin, RoleClient} }
+func Roles() []string { return []string{RoleMember, RoleAdmin, RoleClient, RoleMetrics} }
 
 // Name returns the URI that identifies the given cluster, role and id in a certificate. It returns
 // an error if members would not accept that URI.

@@ -111,6 +111,10 @@ type Config struct {
 	// the first key for its own proof. The other keys are accepted too, so that a key can be
 	// rotated one member at a time.
 	ClusterKeys [][]byte
+	// OwnUserOnly refuses a peer that has no credentials, unless it runs on this machine as this
+	// process's user or as root; see package localuser. Credentials are TLS, ClusterKeys, and what
+	// AnyClient checks.
+	OwnUserOnly bool
 	// Renew is the maximum lifetime of a TLS connection. The replacement connection needs a new
 	// handshake, which rejects certificates that have since expired or been replaced. Default 24
 	// h.

@@ -77,7 +77,7 @@ serviceMonitor:
 # render the chart without access to the cluster, as Argo CD does. That would create another CA each time. It has:
 #   ca.pem, ca-key.pem  from "cluster tls ca"
 #   token               a token with the right operate, without a line break
-#   read-token          one with the right read, only for serviceMonitor
+#   read-token          one with the right metrics, only for serviceMonitor
 #   tokens              the token file, in place of grants
 existingSecret: ""
 # Each new pod gets a certificate that is valid for this long. Replace the pod before then.

@@ -18,7 +18,7 @@ type Permission struct{ Type, Method string } // "*" matches every type or every
 type Grant struct {
 	Token       TokenHash
 	Certificate string // ROLE/ID; "": the grant is for the token
-	Right       Right  // Read or Operate; Open if the grant gives Permission instead
+	Right       Right  // Metrics, Read or Operate; Open if the grant gives Permission instead
 	Permission  Permission
 }
 

@@ -21,6 +21,7 @@ var grants = []struct {
 	calls string
 }{
 	{"read", Read, ""},
+	{"metrics", Metrics, ""},
 	{"operate", Operate, "kv.get kv.put kv.cas kv.delete counter.get counter.add queue.push"},
 	{"ask kv.get", Open, "kv.get"},
 	{"ask kv.put", Open, "kv.put"},
@@ -41,7 +42,7 @@ func lines(t *testing.T) (all Grants, holders [][]string) {
 		id := fmt.Sprint("client/", i)
 		holders = append(holders, []string{g.line, "chainmail://prod/" + id})
 		for line := range strings.SplitSeq(g.line, ", ") {
-			to := Grant{Right: map[string]Right{"read": Read, "operate": Operate}[line]}
+			to := Grant{Right: map[string]Right{"metrics": Metrics, "read": Read, "operate": Operate}[line]}
 			if to.Right == Open {
 				p, err := ParsePermission(strings.TrimPrefix(line, "ask "))
 				if err != nil || p.String() != line {

@@ -64,6 +64,10 @@ func providedTypes(t *testing.T) []*host.Type {
 type httpAPI struct{ testenv.Promises }
 
 func (a *httpAPI) addRoute(name string, r route) {
+	if r.right == Metrics { // the promise that read suffices is older
+		a.Add(name+" right metrics", "suffices")
+		r.right = Read
+	}
 	a.Add(name, fmt.Sprintf("right %s, status %d", r.right, cmp.Or(r.status, http.StatusOK)))
 	for _, p := range slices.Concat(r.query, r.headers) {
 		detail := p.kind

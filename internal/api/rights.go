@@ -22,17 +22,21 @@ type Right uint8
 
 const (
 	Open    Right = iota // health checks
+	Metrics              // reads the metrics, which have no keys and no states
 	Read                 // reads keys and the cluster's state
 	Write                // changes keys
 	Operate              // changes the cluster, and calls private methods
 )
 
-func (r Right) String() string { return [...]string{"open", "read", "write", "operate"}[r] }
+func (r Right) String() string { return [...]string{"open", "metrics", "read", "write", "operate"}[r] }
 
 // roleRights maps the role in a client certificate to its access level. A member has the same
 // level as an admin, because it can do the same things over the cluster port. That applies only
 // while it is listed in the placement; see certificateIdentity.
-var roleRights = map[string]Right{transport.RoleClient: Write, transport.RoleAdmin: Operate, transport.RoleMember: Operate}
+var roleRights = map[string]Right{
+	transport.RoleMetrics: Metrics, transport.RoleClient: Write,
+	transport.RoleAdmin: Operate, transport.RoleMember: Operate,
+}
 
 // authorizer decides which requests a member accepts: by their Host and Origin headers (hosts.go),
 // and by the rights of their callers. It is safe for concurrent use.
@@ -47,6 +51,9 @@ type authorizer struct {
 // authorize returns an error if the caller lacks the access level that the route needs. For a
 // route that calls, watches or queries actors, a permission for that actor method also suffices.
 func (a *authorizer) authorize(r *http.Request, to route) error {
+	if err := a.checkUser(r, to); err != nil {
+		return err
+	}
 	has, may, err := a.rights(r)
 	if err != nil {
 		return err
@@ -85,6 +92,19 @@ func (a *authorizer) authorize(r *http.Request, to route) error {
 	return problem("unauthorized", "%s needs a token", requestLine(r))
 }
 
+// checkUser applies Options.CheckUser. Open routes stay open, for the probes of a supervisor.
+func (a *authorizer) checkUser(r *http.Request, to route) error {
+	if a.opt.CheckUser == nil || to.right == Open {
+		return nil
+	}
+	if err := a.opt.CheckUser(r); err != nil {
+		p := problem("forbidden", "%s: member %s: %v", requestLine(r), a.node.ID(), err)
+		p.Hint = "call as the member's user or with sudo, or set acl.token_file and use a token; see: cluster token --help"
+		return p
+	}
+	return nil
+}
+
 // authorizeCall returns an error unless the sender of r may also call m. It is for requests that
 // cause a call which their path does not name.
 func (a *authorizer) authorizeCall(r *http.Request, m rpc.Message) error {
@@ -108,7 +128,7 @@ func (a *authorizer) rights(r *http.Request) (has Right, may permissions, err er
 		role, _ := a.certificateIdentity(r)
 		if role == "" {
 			return Open, nil, problem("unauthorized", "%s needs a certificate for chainmail://%s/ROLE/ID, "+
-				"with the role client or admin, or of a member that has joined", requestLine(r), a.opt.Cluster)
+				"with the role metrics, client or admin, or of a member that has joined", requestLine(r), a.opt.Cluster)
 		}
 		return roleRights[role], nil, nil
 	case r.TLS != nil && member.Of(a.node).Revoked.Check("", r.TLS.PeerCertificates) != nil:

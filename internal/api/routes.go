@@ -75,7 +75,7 @@ var (
 		query:   []parameter{optional("verbose", "string", "List all checks.")},
 	})
 	_ = rawRoute[NoBody, NoBody]((*clusterHandlers).metrics, route{
-		pattern: "GET /metrics", name: "getMetrics", right: Read, tag: statusTag,
+		pattern: "GET /metrics", name: "getMetrics", right: Metrics, tag: statusTag,
 		summary: "Metrics in the text format of Prometheus",
 	})
 	_ = rawRoute[NoBody, NoBody]((*Server).ui, route{

@@ -25,7 +25,10 @@ type Options struct {
 	// Cluster is the cluster name in client certificates, which are required if there are no Grants.
 	// If it is "", certificates grant nothing, and without Grants all callers have all rights.
 	Cluster string
-	Metrics prometheus.Gatherer // served at /metrics; may be nil
+	// CheckUser, if set, is called for each request that needs a right. It returns an error to refuse
+	// a user of this machine. It is for members that have no credentials to check.
+	CheckUser func(r *http.Request) error
+	Metrics   prometheus.Gatherer // served at /metrics; may be nil
 	// Leave is called once the removal of this member is in the placement of a version, maybe more than once.
 	Leave func(version uint64)
 	Hosts []string // accepted Host headers besides loopback names, normalized by HostName

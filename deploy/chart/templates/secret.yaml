@@ -18,8 +18,8 @@
   {{- end }}
 {{- end }}
 {{- $operator := printf "operate sha256:%s" (b64dec $data.token | sha256sum) }}
-{{- $reader := printf "read sha256:%s" (get $data "read-token" | b64dec | sha256sum) }}
-{{- $_ := set $data "tokens" (concat (list $operator $reader) .Values.grants | join "\n" | b64enc) }}
+{{- $scraper := printf "metrics sha256:%s" (get $data "read-token" | b64dec | sha256sum) }}
+{{- $_ := set $data "tokens" (concat (list $operator $scraper) .Values.grants | join "\n" | b64enc) }}
 apiVersion: v1
 kind: Secret
 metadata:

@@ -227,7 +227,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	a.api = api.NewServer(a.node, api.Options{
 		Grants: grants, Metrics: a.gatherer(), Leave: a.requestLeave,
 		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins,
-		Cluster: certificateCluster(a.cfg.Node), Hold: callers.hold,
+		Cluster: certificateCluster(a.cfg.Node), Hold: callers.hold, CheckUser: a.userCheck(),
 	})
 	a.http = a.newHTTPServer(a.api, callers)
 	a.serve(a.http, l)

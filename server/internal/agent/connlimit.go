@@ -72,6 +72,7 @@ type limitedConn struct {
 
 	headerBytes atomic.Int64 // memory for the unfinished handshake or header
 	blowUp      atomic.Int64 // what each further byte adds to headerBytes; 0 once the header is complete
+	isOwnUser   atomic.Bool  // see checkUser
 
 	// Guarded by limiter.mu.
 	counts *connCounts // of from

@@ -87,6 +87,8 @@ func ParseGrant(line string) (g api.Grant, err error) {
 	right, holder, _ := strings.Cut(line, " ")
 	holder = strings.TrimSpace(holder)
 	switch right {
+	case "metrics":
+		g.Right = api.Metrics
 	case "read":
 		g.Right = api.Read
 	case "operate":
@@ -99,7 +101,7 @@ func ParseGrant(line string) (g api.Grant, err error) {
 			return g, err
 		}
 	default:
-		return g, errors.New("the line does not begin with read, ask or operate")
+		return g, errors.New("the line does not begin with metrics, read, ask or operate")
 	}
 	holder = strings.TrimSpace(holder)
 	if name, ok := strings.CutPrefix(holder, "certificate:"); ok {
@@ -116,7 +118,7 @@ func certificateName(name string) (string, error) {
 	role, id, _ := strings.Cut(name, "/")
 	_, err := transport.Name(transport.DefaultCluster, role, id)
 	if err != nil || role == transport.RoleMember {
-		return "", errors.New("certificate: is not followed by client/ID or admin/ID; " +
+		return "", errors.New("certificate: is not followed by client/ID, admin/ID or metrics/ID; " +
 			"for the certificate of `cluster tls cert shop --role client`, write certificate:client/shop")
 	}
 	return name, nil

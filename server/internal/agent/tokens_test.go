@@ -57,10 +57,10 @@ func TestParseGrants(t *testing.T) {
 		!reflect.DeepEqual(got, want) {
 		t.Errorf("certificates: %v, %v", got, err)
 	}
-	const name = "f:1: certificate: is not followed by client/ID or admin/ID"
+	const name = "f:1: certificate: is not followed by client/ID, admin/ID or metrics/ID"
 	for text, want := range map[string]string{
 		"read " + token:                    "gives nobody the right operate",
-		"# none\nwrite " + token:           "f:2: the line does not begin with read, ask or operate",
+		"# none\nwrite " + token:           "f:2: the line does not begin with metrics, read, ask or operate",
 		"ask bank " + token:                "f:1: ask is not followed by a permission; write ask TYPE.METHOD",
 		"ask " + token:                     "f:1: ask is not followed by a permission",
 		"ask bank.* " + token[1:]:          "f:1: a token needs at least 32 characters",
