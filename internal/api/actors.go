@@ -109,27 +109,9 @@ func (h *actorHandlers) authorizeJob(r *http.Request, m *host.Method, q protocol
 	return nil
 }
 
-const (
-	// idHeader has the caller's idempotency key, see rpc.WithIdempotencyKey.
-	idHeader = "Idempotency-Key"
-	// attemptHeader is not part of the public API. With it, Client retries a call as cheaply as package
-	// client does. It has a request ID, a blank, and the time since the first attempt, or 0s.
-	attemptHeader = "Chainmail-Attempt"
-)
-
-// IdempotencyKey returns the key in the header Idempotency-Key of r, or "" if there is no such header.
-// The key may be in quotes, as the IETF draft writes it. An empty header is rejected: it usually comes
-// from an unset variable, and its sender believes that a retry is safe.
-func IdempotencyKey(r *http.Request) (string, error) {
-	key := r.Header.Get(idHeader)
-	if n := len(key); n >= 2 && key[0] == '"' && key[n-1] == '"' {
-		key = key[1 : n-1]
-	}
-	if key == "" && len(r.Header.Values(idHeader)) > 0 {
-		return "", problem("bad-request", "the header %s is empty; send a key, or leave the header out", idHeader)
-	}
-	return key, nil
-}
+// attemptHeader is not part of the public API. With it, Client retries a call as cheaply as package
+// client does. It has a request ID, a blank, and the time since the first attempt, or 0s.
+const attemptHeader = "Chainmail-Attempt"
 
 // readCallOptions sets the TTL and the idempotency key of the actor call c from the query and the
 // headers of r.

@@ -52,7 +52,9 @@ func ServeJSON[Req, Resp any](
 	if err != nil {
 		err = problem("overloaded", "%v", err)
 	} else if err = readBody(r, &req); err == nil {
-		err = respond(b, w, r, func(ctx context.Context) (Resp, error) { return f(r.WithContext(ctx), req) })
+		err = respond(b, w, r, func(ctx context.Context) (Resp, error) {
+			return f(r.WithContext(guardIdempotencyKey(ctx, r)), req)
+		})
 	}
 	if err != nil {
 		WriteError(w, err)

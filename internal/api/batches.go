@@ -143,7 +143,6 @@ func (h *actorHandlers) importRows(ctx context.Context, r *http.Request, q Impor
 	if err := readCallOptions(r, &call); err != nil {
 		return struct{}{}, err
 	}
-	call.IdempotencyKey = "" // each row would keep an outcome
 	err := h.writeBatch(ctx, len(q.Rows), func(ctx context.Context, i int) error {
 		put := call
 		put.Key = protocol.Key{Type: kinds.KV, Name: string(q.Rows[i].Key)}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -413,9 +414,11 @@ func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(r, &q); err != nil {
 		return err
 	}
-	if k := r.Header.Get(idHeader); k != "" {
-		q.Key = k
+	key, err := IdempotencyKey(r)
+	if err != nil {
+		return err
 	}
+	q.Key = cmp.Or(key, q.Key)
 	ctx, done, err := requestContext(r)
 	if err != nil {
 		return err

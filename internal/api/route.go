@@ -36,9 +36,11 @@ type route struct {
 	// The remaining fields are set by jsonRoute and rawRoute.
 
 	message, answer reflect.Type // of the JSON bodies; nil for NoBody
-	// handle returns an error only if it has written nothing, so that the server can send the error.
-	handle func(*Server, http.ResponseWriter, *http.Request) error
+	handle          handleFunc
 }
+
+// A handleFunc returns an error only if it has written nothing, so that the server can send the error.
+type handleFunc func(*Server, http.ResponseWriter, *http.Request) error
 
 // parameter describes a path parameter, query parameter or header of a request.
 type parameter struct {
@@ -142,6 +144,9 @@ func rawRoute[In, Out any, H handlers](
 			ctx := coordinator.WithSeenRevision(r.Context(), uintParam(r, seenParameter.name, 0))
 			return hints{"stale": "cluster status"}.apply(handle(handlersOf[H](s), w, r.WithContext(ctx)))
 		}
+	}
+	if !to.takesIdempotencyKey() {
+		to.handle = refusingIdempotencyKey(to.handle)
 	}
 	method, path, _ := strings.Cut(to.pattern, " ")
 	if !modifies(method, path) {

@@ -139,7 +139,6 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 	if err := readCallOptions(r, &call); err != nil {
 		return Restored{}, err
 	}
-	call.IdempotencyKey = "" // a restore keeps no outcome
 	if q.DryRun {
 		call = calls.Call{} // a request ID would be written to each key's dedup table
 	}

@@ -163,9 +163,6 @@ func (h *actorHandlers) deleteState(ctx context.Context, r *http.Request, _ NoBo
 	if err != nil {
 		return struct{}{}, err
 	}
-	if c.IdempotencyKey != "" {
-		return struct{}{}, problem("bad-request", "a delete takes no %s; leave it out", idHeader)
-	}
 	// The request is logged first, so that no crash and no lost answer leaves a delete without a trace.
 	self, caller := member.Of(h.node), h.auth.describeCaller(r)
 	self.Logger.Warn("operator asks to delete a key", "key", c.Key.Hashed(), "peer", caller)

@@ -112,6 +112,9 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ protocol.Result, err error) 
 	if why := e.optionProblem(); why != "" {
 		return e.result, x.notSent(rpc.ErrRejected, &e.Call, "%s", why)
 	}
+	if err := checkWrite(ctx, e); err != nil {
+		return e.result, err
+	}
 	// All attempts share one request ID, so that the owner runs only one of them. A one-way call
 	// is not repeated once it may have run.
 	if e.Idempotent && !e.OneWay && !e.IsDeduplicated() {
