@@ -17,7 +17,7 @@ type reporter struct {
 	wake chan struct{} // capacity 1
 
 	mu   sync.Mutex
-	next [protocol.ReportSingle + 1]*core.Report
+	next [protocol.ReportPinned + 1]*core.Report
 }
 
 func (r *reporter) put(x core.Report) {

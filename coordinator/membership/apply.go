@@ -89,7 +89,7 @@ func (p *draft) dispatch(c Command) Result {
 	case c.Unregister != nil:
 		return p.unregister(*c.Unregister)
 	case len(c.Pins) > 0:
-		return p.setPins(c.Pins)
+		return p.setPins(c.Pins, c.Seen)
 	case c.Upgrade != nil && c.Upgrade.DropIndex != "":
 		return p.dropIndex(c.Upgrade.Type, c.Upgrade.DropIndex)
 	case c.Upgrade != nil && c.Upgrade.BuiltIndex != "":
@@ -269,24 +269,5 @@ func (p *draft) setLimits(l Limits) Result {
 		return Result{Code: CodeUnchanged}
 	}
 	p.Limits = l
-	return Result{}
-}
-
-func (p *draft) setPins(ps []Pin) Result {
-	out := slices.Clone(p.Pins)
-	for _, x := range ps {
-		if _, ok := p.Member(x.Member); !ok || p.Count(x.Type) != Pinned {
-			return invalid("member %s reports pinned keys of type %q, but is not listed, or the type is not pinned",
-				x.Member, x.Type)
-		}
-		out = slices.DeleteFunc(out, func(o Pin) bool { return o.Member == x.Member && o.Type == x.Type })
-		if x.Keys > 0 {
-			out = append(out, x)
-		}
-	}
-	if slices.Equal(out, p.Pins) {
-		return Result{Code: CodeUnchanged}
-	}
-	p.Pins = out
 	return Result{}
 }

@@ -11,7 +11,7 @@ type Command struct {
 	Format uint8
 	At     int64 // Unix milliseconds on the proposer's clock; no guarantee depends on it
 	// Seen is the revision that the sender of a setting had read before its first attempt, or 0 for
-	// any. See Setting.
+	// any. See Setting, and for Pins, setPins.
 	Seen uint64 `json:",omitempty"`
 
 	Init        *Init

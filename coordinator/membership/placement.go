@@ -143,14 +143,6 @@ func (p *Placement) isDown(id string) bool {
 	return m.Down
 }
 
-// Pin records how many pinned keys of one type a member last reported, so that no change removes
-// the member and loses them by accident.
-type Pin struct {
-	Member string `json:"member"`
-	Type   string `json:"type"`
-	Keys   int    `json:"keys"`
-}
-
 // Report is a member's progress report on the active step or on its refilling. It is ignored
 // unless Incarnation matches the placement. A Copied or Filled report is also ignored unless it is
 // for the current stage.

@@ -203,6 +203,7 @@ func (s *story) command() (c membership.Command, known bool) {
 			Version: s.number("version", s.p.Version), Event: event}
 	case "pins":
 		c.Pins = []membership.Pin{{Member: s.text("m"), Type: s.text("type"), Keys: int(s.number("keys", 0))}}
+		c.Seen = s.number("seen", 0)
 	case "upgrade":
 		c.Upgrade = &membership.Upgrade{To: int(s.number("to", 0))}
 	case "nothing":

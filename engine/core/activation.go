@@ -187,6 +187,10 @@ func (a *activation) waitReason(view *cluster) string {
 	if a.state == fetching {
 		return fmt.Sprintf("key %s is being read from the store of %s", a.slot.id, view.env.cfg.Self)
 	}
+	if self := view.env.cfg.Self; view.placement.pinned(a.slot.id.Type) && a.hasAnswered(self, protocol.CodeReceiving) {
+		return fmt.Sprintf("key %s waits until Raft has recorded that %s has pinned keys of its type; "+
+			"that needs a leader, and a member that neither joins nor leaves: %s", a.slot.id, self, view.placement.where())
+	}
 	p := view.place(a.slot)
 	var miss []string
 	for _, id := range union(p.base, p.joint) {

@@ -8,7 +8,7 @@ import "chainmail/engine/protocol"
 type Aggregator struct {
 	shards  int
 	saved   uint64 // revision of the newest placement that was given to the store
-	reports [protocol.ReportSingle + 1]joined
+	reports [protocol.ReportPinned + 1]joined
 }
 
 // joined records which shards have made the same report to Raft, so that it is submitted only once
@@ -53,12 +53,12 @@ func (j *Aggregator) Passes(x Effect) bool {
 
 // report reports whether x should be submitted to Raft. Raft applies a report to the whole member,
 // so it passes only once all shards have made it for the same stage. The shards repeat their
-// reports until Raft has recorded them, and each complete set passes again. ReportSingle passes
-// immediately, because it does not depend on other shards.
+// reports until Raft has recorded them, and each complete set passes again. ReportSingle and
+// ReportPinned pass immediately, because they do not depend on other shards.
 func (j *Aggregator) report(x *Report) bool {
 	r := &j.reports[x.What]
 	switch {
-	case x.What == protocol.ReportSingle:
+	case x.What == protocol.ReportSingle, x.What == protocol.ReportPinned:
 		return true
 	case x.StageBegan < r.began: // this shard is still in an earlier stage
 		return false

@@ -62,7 +62,8 @@ func newCore(e *env, store *copies) *Core {
 	c.source = &source{env: e, cluster: view, copies: store, receiver: c.receiver, credit: credit{env: e, surplus: &e.total.sent}}
 	c.callers = newCallers(e, view)
 	c.owner = newOwner(e, view, store, c.callers, c.handover)
-	c.replica = &replica{env: e, cluster: view, copies: store, receiver: c.receiver, owner: c.owner}
+	pins := &pinGate{env: e, cluster: view, copies: store, usedAt: map[string]protocol.Time{}}
+	c.replica = &replica{env: e, cluster: view, copies: store, receiver: c.receiver, owner: c.owner, pins: pins}
 	c.router = &router{env: e, cluster: view, callers: c.callers, owner: c.owner, relays: newRelays(e)}
 	c.expiry = &expiry{env: e, cluster: view, copies: store, owner: c.owner, byOp: map[uint64]*deletion{}}
 	c.sweep = &sweep{

@@ -26,6 +26,7 @@
 //	             round.go                     their commits
 //	             probe.go                     read-only activations, which answer queries without a write
 //	             inflight.go                  limits the bytes of large states that are in use at once
+//	pinGate      pins.go                      holds pinned keys back until Raft knows that there are some
 //	replica      replica.go                   answers owners that ask it to promise, accept or confirm
 //	router       route.go, relay.go           routes messages to the owners of their keys
 //	expiry       expiry.go                    deletes expired keys without an activation

@@ -13,6 +13,7 @@ type replica struct {
 	copies   *copies
 	receiver *receiver
 	owner    *owner
+	pins     *pinGate
 }
 
 // admit returns CodeOK if this member may serve request m as a replica of the slot's key.
@@ -42,6 +43,11 @@ func (r *replica) admit(m *protocol.Message, s *slot) protocol.Code {
 		// Handoff skips the ranges of single-replica keys until Raft has recorded that one is
 		// used. What this member stored before that would not move with the key.
 		r.receiver.report(protocol.ReportSingle)
+		return protocol.CodeReceiving
+	}
+	isPinned := len(p.base) == 1 && r.cluster.placement.pinned(s.id.Type) // the first test is cheaper
+	if isPinned && !r.pins.admits(s.id.Type, m.Body) {
+		// The removal of this member would lose the key without a warning.
 		return protocol.CodeReceiving
 	}
 	return protocol.CodeOK

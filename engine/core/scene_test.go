@@ -321,8 +321,8 @@ func TestReportsGoOn(t *testing.T) {
 	}
 }
 
-// TestPinnedEndsWithItsMember checks a member whose joining is aborted. It must end the activations
-// of keys that are pinned to it.
+// TestPinnedEndsWithItsMember checks a member that leaves. It must end the activations of keys that
+// are pinned to it.
 func TestPinnedEndsWithItsMember(t *testing.T) {
 	s := newScene(4, func(string) *contents { return nil })
 	ran, ended := false, false
@@ -337,8 +337,9 @@ func TestPinnedEndsWithItsMember(t *testing.T) {
 		}
 	}
 	r := map[string]int{"": 3, "p": Pinned}
-	began := s.placement(1, 5, 5, protocol.Copy, "abc", "abcd", "", r)
+	began := s.placement(1, 5, 5, protocol.Copy, "abcd", "abc", "", r)
 	s.step("d", 0, &PlacementChanged{Placement: began})
+	s.cores["d"].OpenPinned([]string{"p"})
 	s.step("d", 0, &Call{ID: 1, Request: protocol.Request{Key: protocol.Key{Type: "p", Name: "k@d"}, Method: "add"}, Deadline: 5000 * ms})
 	s.run(20000*ms, map[protocol.Time]*protocol.Placement{0: began, 2000 * ms: s.placement(2, 6, 0, protocol.Stable, "abc", "abc", "", r)})
 	if !ran || !ended || s.cores["d"].Stats().Activations > 0 {

@@ -23,4 +23,7 @@ const (
 	ReportFilled   = view.Filled
 	ReportRefilled = view.Refilled
 	ReportSingle   = view.Single
+	// ReportPinned says that a pinned key waits for Raft. It is no part of the Raft log, because the
+	// member records more than that; see core.Core.OpenPinned.
+	ReportPinned = ReportSingle + 1
 )

@@ -23,6 +23,7 @@ type lifecycle struct {
 	*clusterView
 	sender    *sender
 	peers     *reachability
+	pins      *pins
 	process   membership.Process        // only run uses it after Start
 	answer    coordinator.VerdictAnswer // the last result of askOthers; only run uses it
 	nonces    atomic.Pointer[[]uint64]  // written to the store since this start, oldest first; never nil
@@ -32,7 +33,7 @@ type lifecycle struct {
 }
 
 func newLifecycle(k *clusterView, s *sender, peers *reachability) *lifecycle {
-	l := &lifecycle{clusterView: k, sender: s, peers: peers,
+	l := &lifecycle{clusterView: k, sender: s, peers: peers, pins: newPins(k),
 		nonceLock: make(chan struct{}, 1), newNonce: make(chan struct{}, 1),
 		process: membership.Process{ID: k.ID, Incarnation: k.Incarnation, Start: k.StartNumber(), Starts: k.Starts}}
 	l.nonces.Store(new([]uint64))
@@ -347,6 +348,10 @@ func (l *lifecycle) Report(ctx context.Context, x core.Report) error {
 	case <-l.opened:
 	case <-ctx.Done():
 		return ctx.Err()
+	}
+	if x.What == protocol.ReportPinned {
+		syncx.Signal(l.pins.wanted)
+		return nil
 	}
 	report := membership.Report{Member: l.ID, Incarnation: l.Incarnation, StageBegan: x.StageBegan, What: x.What}
 	if slices.Contains(l.Placement().Reports, report) { // the engine repeats it until the stage ends
