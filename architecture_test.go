@@ -59,7 +59,8 @@ var layers = []layer{
 	// Actors.
 	{packages: actors + "/due " + actors + "/schema"},
 	{packages: actors + "/codec", without: "engine coordinator rpc net", why: "it knows only Go types and bytes"},
-	{packages: actors + "/dedup " + actors + "/kinds", without: "net", why: "they are pure"},
+	{packages: actors + "/dedup"},
+	{packages: actors + "/kinds", without: "net", why: "it is pure, and so is dedup"},
 	{packages: actors + "/messages " + actors + "/changes"},
 	{packages: "internal/snapshot"},
 	{packages: actors + "/calls", hidden: "engine engine/core coordinator"},

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,13 +13,11 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/internal/actors/kinds"
 	"chainmail/internal/raw"
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/member"
 	"chainmail/internal/syncx"
@@ -37,6 +35,7 @@ const ticketsKept = 8
 
 // tickets is an actor that numbers its calls. So the calls have each run once if their numbers are 1 to N.
 type tickets struct {
+	key   string
 	types []actor.Registered
 	typ   *actor.Type[steps]
 	take  *actor.Method[time.Duration, ticket] // its handler takes the given time
@@ -46,7 +45,7 @@ type tickets struct {
 func newTickets(o actor.Options[steps]) tickets {
 	typ := actor.NewType("tickets", o)
 	return tickets{
-		types: []actor.Registered{typ}, typ: typ,
+		key: "k", types: []actor.Registered{typ}, typ: typ,
 		take: actor.Handle(typ, "take", func(ctx context.Context, s *steps, d time.Duration) (ticket, error) {
 			if d > 0 {
 				syncx.Sleep(ctx, d)
@@ -61,7 +60,7 @@ func newTickets(o actor.Options[steps]) tickets {
 // number makes or repeats the call with the idempotency key id, until it has an answer.
 func (x tickets) number(t *testing.T, a actor.Asker, id int) int {
 	for try := 1; ; try++ {
-		got, err := x.take.Ask(t.Context(), a, "k", 0, rpc.WithIdempotencyKey(fmt.Sprint(id)))
+		got, err := x.take.Ask(t.Context(), a, x.key, 0, rpc.WithIdempotencyKey(fmt.Sprint(id)))
 		if err == nil {
 			return got.Number
 		}
@@ -82,7 +81,7 @@ func (x tickets) wantEachOnce(t *testing.T, what string, a actor.Asker, n int) {
 	}
 	wg.Wait()
 	slices.Sort(numbers)
-	count := must(x.count.Ask(t.Context(), a, "k", actor.None{}))
+	count := must(x.count.Ask(t.Context(), a, x.key, actor.None{}))
 	if distinct := len(slices.Compact(numbers)); distinct != n || count != n {
 		t.Errorf("%s: got %d numbers and %d effects, want %d of each", what, distinct, count, n)
 	}
@@ -163,44 +162,45 @@ func TestOneWayCallsWaitForTheirRecords(t *testing.T) {
 	})
 }
 
-// A call whose record has no majority fails, and delays no other call of its actor.
-func TestUnavailableRecordStopsOnlyItsCall(t *testing.T) {
-	x := newTickets(actor.Options[steps]{})
-	testenv.VirtualTime(t, func(t *testing.T) {
-		ctx, c := t.Context(), chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 5})
-		for id := range 2 * ticketsKept {
-			x.number(t, c, id)
-		}
-		owner := c.Node(c.Owner("tickets", "k"))
-		replicas := must(owner.Admin().Locate("tickets", "k")).Replicas
-		for i := range c.Len() {
-			if !slices.Contains(replicas, c.Node(i).ID()) {
-				c.Kill(i)
-			}
-		}
-		time.Sleep(3 * time.Second)
-		var succeeded, failed atomic.Int32
-		var wg sync.WaitGroup
-		for id := range 100 {
-			wg.Go(func() {
-				_, err := x.take.Ask(ctx, owner, "k", 0, rpc.WithIdempotencyKey(fmt.Sprint("new", id)))
-				switch {
-				case err == nil:
-					succeeded.Add(1)
-				case errors.Is(err, rpc.ErrUnknownOutcome):
-					failed.Add(1)
-				default:
-					t.Errorf("got %v, want an unknown outcome, because an earlier call may have run", err)
+// Calls need no member but the replicas of their actor, however many outcomes it has. That also holds during a
+// snapshot, for which the actor cannot store its pre-image.
+func TestKeyedCallsNeedOnlyTheReplicasOfTheirActor(t *testing.T) {
+	const calls = ticketsKept * (dedup.MaxOutcomeBytes/dedup.MaxKeptOutcomeBytes + 2)
+	for name, o := range map[string]actor.Options[steps]{"default": {}, "single": {Replicas: 1}, "pinned": {Pinned: true}} {
+		x := newTickets(o)
+		t.Run(name, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) {
+				c := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 5})
+				x.key = strings.Repeat("k", protocol.DefaultName-3) + "@" + c.Node(0).ID()
+				x.wantEachOnce(t, "at first", c, 2*ticketsKept)
+				time.Sleep(time.Second) // the outcomes move
+				owner := c.Node(c.Owner("tickets", x.key))
+				replicas := must(owner.Admin().Locate("tickets", x.key)).Replicas
+				must(member.Of(owner).BeginSnapshot(t.Context()))
+				for i := range c.Len() {
+					if !slices.Contains(replicas, c.Node(i).ID()) {
+						c.Kill(i)
+					}
 				}
+				time.Sleep(3 * time.Second)
+				for id := range calls {
+					must(x.take.Ask(t.Context(), owner, x.key, 0, rpc.WithIdempotencyKey(fmt.Sprint(id))))
+				}
+				x.wantEachOnce(t, "without the other members", owner, calls)
 			})
-		}
-		soon, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
-		defer cancel()
-		must(x.take.Ask(soon, owner, "k", 0))
-		wg.Wait()
-		if succeeded.Load() < 30 || failed.Load() == 0 {
-			t.Errorf("got %d successes and %d failures, want both", succeeded.Load(), failed.Load())
-		}
+		})
+	}
+}
+
+// All records of an actor have one token. They are more than one answer to a pull takes.
+func TestRecordsMoveWithTheirActor(t *testing.T) {
+	const calls = 200
+	x := newTickets(actor.Options[steps]{Replicas: 1})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Types: x.types})
+		x.wantEachOnce(t, "at first", c, calls)
+		c.Change(1, c.Owner("tickets", "k"))
+		x.wantEachOnce(t, "after the removal of their member", c, calls)
 	})
 }
 
@@ -340,33 +340,4 @@ func TestFullMailboxAnswersRepeats(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 	})
-}
-
-// A restore adds the saved outcomes, and removes none. It does not take those of a deleted key for a newer state.
-func TestRestoreMergesOutcomes(t *testing.T) {
-	x := newTickets(actor.Options[steps]{})
-	for _, overwrite := range []bool{false, true} {
-		testenv.VirtualTime(t, func(t *testing.T) {
-			ctx := t.Context()
-			from := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
-			x.wantEachOnce(t, "before the backup", from, 2)
-			saved := must(member.Of(from.Any()).List(ctx, raw.ListQuery{Type: "tickets", Backup: true})).Items[0].Pages
-			to := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
-			x.number(t, to, 100)
-			must(calls.Of(to).Do(ctx, calls.Call{Request: protocol.Request{
-				Key: protocol.Key{Type: "tickets", Name: "k"}, Method: protocol.DeleteMethod}}))
-			for _, want := range []kinds.Restored{kinds.Written, kinds.Same} {
-				if got := must(member.Of(to.Any()).Restore(ctx, "tickets", "k", saved, overwrite)); got != want {
-					t.Errorf("overwrite %t: got %v, want %v", overwrite, got, want)
-				}
-			}
-			x.number(t, to, 100)
-			x.wantEachOnce(t, "after the restore", to, 2)
-			maps.DeleteFunc(saved, func(page string, _ []byte) bool { return protocol.IsStatePage(page) })
-			if got := must(member.Of(to.Any()).Restore(ctx, "tickets", "k", saved, overwrite)); got != kinds.Same {
-				t.Errorf("overwrite %t with only outcomes: got %v, want Same", overwrite, got)
-			}
-			x.wantEachOnce(t, "after the restore of a key that did not exist", to, 2)
-		})
-	}
 }

@@ -80,15 +80,15 @@ func (t *Turn) Stop() { t.t.Stop() }
 // state is not enough for those, because a delete, a restore or a declared loss would set it back.
 //
 // The numbers are not consecutive. They are at least the Unix time in microseconds, so they fit into
-// the 53 bits of a JSON number. If the key has lost its last number, the next one is higher provided
-// that the owner's clock has passed the time at which the lost one was issued.
+// the 53 bits of a JSON number. A deleted key keeps its last number until the clock is 30 days past it. After
+// a declared loss, the next number is higher provided that the owner's clock has passed the lost one.
 //
 // In a query, NextToken makes the query fail.
 func (t *Turn) NextToken() uint64 { return t.t.NextToken() }
 
 // LastToken returns the last fencing token that NextToken has issued for this key, or 0. After a
-// restore, it may be higher than the tokens in the state. In a query, LastToken makes the query
-// fail.
+// restore or a delete, it may be higher than the tokens in the state. In a query, LastToken makes the
+// query fail.
 func (t *Turn) LastToken() uint64 { return t.t.LastToken() }
 
 // Self is the handle through which an actor's background work (Options.Run) accesses the actor and

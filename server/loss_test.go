@@ -36,15 +36,22 @@ func TestWaitingKeyNamesTheNextStep(t *testing.T) {
 	})
 }
 
-func TestSnapshotWithoutLeaderWarns(t *testing.T) {
+func TestSnapshotWithoutLeaderFails(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		threeVoters := func(i int, c *chainmail.Config) { c.NonVoter = i > 2 }
 		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 3, Replicas: 5, Config: threeVoters})}
 		s.Add(2)
 		s.expect("kv put k v", exitOK)
-		s.Kill(1, 2) // each key keeps a majority, but Raft does not
 		file := filepath.Join(t.TempDir(), "snapshot")
-		s.expect("snapshot save "+file, exitOK, uncoordinatedWarning)
-		s.expect("snapshot verify "+file, exitOK, uncoordinatedWarning, "kv")
+		s.expect("snapshot save "+file, exitOK)
+		s.Kill(1, 2) // each key keeps a majority, but Raft does not
+		rescued := file + uncoordinatedSuffix
+		s.expect("snapshot save --overwrite "+file, exitNoLeader, rescued, uncoordinatedRisk)
+		s.expect("snapshot verify "+file, exitOK)
+		s.expect("snapshot verify "+rescued, exitFailed, uncoordinatedRisk, "kv")
+
+		s = &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1})}
+		s.expect("snapshot restore "+rescued, exitFailed, "1 key restored", uncoordinatedRisk)
+		s.expect("kv get k", exitOK, "v")
 	})
 }

@@ -30,7 +30,7 @@ func messagesCmd(c *cli) *cobra.Command {
 		messagesActionCmd(c, "discard-queue TYPE KEY TO-TYPE TO-KEY", 4,
 			"Delete all messages that wait between two keys; the first ones may have run", api.DiscardMessages, queue),
 		messagesActionCmd(c, "pause", 0,
-			"Stop all durable messages, and refuse calls with a new idempotency key", api.PauseMessages, none),
+			"Stop all durable messages, and refuse calls with an idempotency key", api.PauseMessages, none),
 		messagesActionCmd(c, "resume", 0,
 			"Resume delivery; if a restore was interrupted, complete it first", api.ResumeMessages, none))
 }

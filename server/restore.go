@@ -32,6 +32,7 @@ type restored struct {
 	Seconds float64  `json:"seconds"`
 
 	missing []string // members that keys are pinned to, but that the cluster does not have
+	flaw    error    // see content.flaw
 }
 
 func snapshotRestoreCmd(c *cli) *cobra.Command {
@@ -101,7 +102,7 @@ func restoreTable(w io.Writer, r restored, o api.RestoreOptions) {
 	}
 }
 
-// incomplete returns an error if some keys of the snapshot were not restored.
+// incomplete returns an error if some keys of the snapshot were not restored, or if the snapshot has a flaw.
 func (r restored) incomplete(o api.RestoreOptions) error {
 	switch {
 	case len(r.missing) > 0:
@@ -111,7 +112,7 @@ func (r restored) incomplete(o api.RestoreOptions) error {
 		return fail(exitConflict, "to replace that state, add --overwrite", "%s not restored: %s",
 			plural.Of(len(r.Kept), "key has another state and was", "keys have another state and were"), oneLine(plural.List(r.Kept, ", ")))
 	}
-	return nil
+	return r.flaw
 }
 
 // restoreSnapshot restores the keys that the arguments FILE [TYPE [KEY]] select.
@@ -126,9 +127,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	isFound := false
 	want := func(k snapshot.Key) bool {
 		if !isSelected(k, args[1:]) {
-			// An imported outcome does not name its actor, so it may be that of a selected one.
-			_, isPending := pendingCall(k)
-			return dedup.IsImported(k.Type, k.Key) && !isPending
+			return isOfAnyActor(k)
 		}
 		isFound = true
 		to := protocol.PinnedTo(protocol.Key{Type: k.Type, Name: k.Key})
@@ -153,8 +152,8 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	}
 	var unknown []string
 	for _, t := range x.Types {
-		// No program registers the type of outcome records.
-		if len(p.Knowing(t.Type, "")) == 0 && t.Type != protocol.OutcomeType {
+		// No program registers the types of records.
+		if len(p.Knowing(t.Type, "")) == 0 && !protocol.IsRecordType(t.Type) {
 			unknown = append(unknown, t.Type)
 		}
 	}
@@ -167,7 +166,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		return restored{}, usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
 	r := restorer{cli: c, client: cl, options: o, clusterVersion: version, hasMethod: hasMethod,
-		done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing))}}
+		done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing)), flaw: x.flaw()}}
 	// restoreAll resumes what it pauses, so it must not touch a pause that was there before. A single
 	// key is restored in one write, and needs no pause, unless an imported record could send it a call before.
 	needsPause := (len(args) < 3 || x.hasImports) && !p.Delivery.Paused && !o.DryRun
@@ -201,9 +200,17 @@ func isSelected(k snapshot.Key, only []string) bool {
 		actor.Name = only[1]
 	}
 	isNamed := func(x protocol.Key) bool { return x.Type == actor.Type && (len(only) == 1 || x.Name == actor.Name) }
-	isRecord := k.Type == protocol.OutcomeType && strings.HasPrefix(k.Key, dedup.RecordPrefix(actor))
+	isOldRecord := k.Type == protocol.OutcomeType && strings.HasPrefix(k.Key, dedup.RecordPrefix(actor))
 	receiver, isPending := pendingCall(k)
-	return isNamed(protocol.Key{Type: k.Type, Name: k.Key}) || isRecord || isPending && isNamed(receiver)
+	key := protocol.Key{Type: k.Type, Name: k.Key}
+	return isNamed(key) || isNamed(key.Actor()) || isOldRecord || isPending && isNamed(receiver)
+}
+
+// isOfAnyActor reports whether k is an imported outcome. That does not name its actor, so it may be that of a
+// selected one.
+func isOfAnyActor(k snapshot.Key) bool {
+	_, isPending := pendingCall(k)
+	return dedup.IsImported(k.Type, k.Key) && !isPending
 }
 
 // pendingCall returns the receiver of the call that an imported record has yet to send, if there is one.
@@ -267,12 +274,12 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 	}
 	// The records of outcomes come first. A restored actor may get the repeat of a call with an
 	// idempotency key, which would otherwise count as new.
-	hasRecords := slices.ContainsFunc(x.Types, func(t typeContent) bool { return t.Type == protocol.OutcomeType })
+	hasRecords := slices.ContainsFunc(x.Types, func(t typeContent) bool { return protocol.IsRecordType(t.Type) })
 	if err == nil && hasRecords {
-		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type == protocol.OutcomeType && want(k) })
+		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return protocol.IsRecordType(k.Type) && want(k) })
 	}
 	if err == nil {
-		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type != protocol.OutcomeType && want(k) })
+		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return !protocol.IsRecordType(k.Type) && want(k) })
 	}
 	// After an error, messages stay paused, because some keys are not restored yet.
 	if err == nil && pause {

@@ -18,6 +18,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/due"
 	"chainmail/internal/api"
 	"chainmail/internal/disk"
 	"chainmail/internal/raw"
@@ -36,7 +37,7 @@ type content struct {
 	snapshot.Head
 	Types []typeContent `json:"types"`
 
-	needsRecords bool // some key has moved outcomes of idempotency keys to records
+	needsRecords bool // some key has moved outcomes to keys of protocol.OutcomeType, and they have not expired
 	hasImports   bool // some key is under dedup.ImportedPrefix
 }
 
@@ -52,11 +53,27 @@ func (x *content) add(k snapshot.Key) {
 	if !found {
 		x.Types = slices.Insert(x.Types, i, typeContent{Type: k.Type})
 	}
-	x.needsRecords = x.needsRecords || k.Pages[dedup.MovedPage] != nil
+	if moved := dedup.Outcome(k.Pages[dedup.MovedPage]); moved != nil && moved.ExpiresAt() > due.WallOf(time.Now()) {
+		x.needsRecords = true
+	}
 	x.hasImports = x.hasImports || dedup.IsImported(k.Type, k.Key)
 	x.Types[i].Keys++
 	x.Types[i].Bytes += snapshot.Size(k)
 }
+
+// flaw returns an error if a restore of the snapshot may break guarantees, although it writes all keys.
+func (x *content) flaw() error {
+	const hint = "use another snapshot if you have one"
+	switch {
+	case x.Uncoordinated:
+		return fail(exitFailed, hint, "%s was saved without a leader, so %s", x.File, uncoordinatedRisk)
+	case x.needsRecords && !slices.Contains(x.SavedTypes, protocol.OutcomeType): // Chainmail 0.1.0, with --type
+		return fail(exitFailed, hint, "%s lacks some outcomes of idempotency keys, so their calls may run again", x.File)
+	}
+	return nil
+}
+
+const uncoordinatedRisk = "durable messages may be lost or run again, and so may calls with an idempotency key"
 
 func (c *cli) printContent(x *content) error {
 	return c.Print(x, func(w io.Writer) {
@@ -66,9 +83,6 @@ func (c *cli) printContent(x *content) error {
 		}
 		if x.ClusterVersion != 0 {
 			fmt.Fprintf(w, "\ncluster version %d, saved by Chainmail %s", x.ClusterVersion, oneLine(x.Chainmail))
-		}
-		if x.Uncoordinated {
-			fmt.Fprint(w, "\nwarning: ", uncoordinatedWarning)
 		}
 		fmt.Fprint(w, "\n\nTYPE\tKEYS\tBYTES\n")
 		for _, t := range x.Types {
@@ -107,11 +121,8 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 		}
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			for {
-				s := saver{cli: c, client: cl, base: base, content: &content{File: args[0], Types: []typeContent{}}}
-				err := replaceFile(args[0], func(f *os.File) error { return s.save(ctx, f, head, *only) })
-				if err == nil {
-					return c.printContent(s.content)
-				}
+				s := saver{cli: c, client: cl, base: base, only: *only}
+				err := s.save(ctx, args[0], head)
 				if !errors.Is(err, errFinalized) {
 					return err
 				}
@@ -176,6 +187,7 @@ type saver struct {
 	*cli
 	client  *api.Client
 	base    *snapshot.Chain // base of an incremental snapshot; nil for a full snapshot
+	only    []string        // the types to save; empty for all
 	content *content
 	running api.SnapshotRef
 }
@@ -196,7 +208,38 @@ func (s *saver) currentPlacement(ctx context.Context) (membership.Placement, err
 	return s.placement(ctx, s.client)
 }
 
-func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only []string) error {
+// uncoordinatedSuffix ends the name of a snapshot that is saved without a leader. That may rescue the keys of a
+// broken cluster, but must not take the place of a good snapshot.
+const uncoordinatedSuffix = ".uncoordinated"
+
+// save writes a snapshot to path, and prints its content.
+func (s *saver) save(ctx context.Context, path string, head snapshot.Head) error {
+	if err := s.describeCluster(ctx, &head); err != nil {
+		return err
+	}
+	if err := s.begin(ctx); err != nil {
+		return err
+	}
+	defer s.end(ctx)
+	head.Uncoordinated = s.running.Snapshot == 0
+	file := path
+	for head.Uncoordinated && (file == path || s.base != nil && s.base.Reads(filepath.Base(file))) {
+		file += uncoordinatedSuffix
+	}
+	s.client.FailFast = false // from now on, wait for members that restart
+	s.content = &content{File: file, Head: head, Types: []typeContent{}}
+	if err := replaceFile(file, func(f *os.File) error { return s.write(ctx, f, head) }); err != nil {
+		return err
+	}
+	if err := s.printContent(s.content); err != nil || !head.Uncoordinated {
+		return err
+	}
+	return fail(exitNoLeader, "save again when there is a leader; see: cluster status",
+		"%s was not saved, because there is no leader; %s has all keys, but after its restore %s", path, file, uncoordinatedRisk)
+}
+
+// describeCluster adds to head the cluster, and the types to save.
+func (s *saver) describeCluster(ctx context.Context, head *snapshot.Head) error {
 	p, err := s.currentPlacement(ctx)
 	if err != nil {
 		return err
@@ -206,33 +249,30 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 			"nothing was saved, because the asked member knows no cluster")
 	}
 	head.ClusterVersion = p.Cluster()
-	if err := s.checkVersion(head); err != nil {
+	if err := s.checkVersion(*head); err != nil {
 		return err
 	}
-	// The placement does not list the type of outcome records, so it is left out and added again.
-	types, err := clusterTypes(p.Replicas, slices.DeleteFunc(slices.Clone(only), isRecordType)...)
+	// The placement does not list protocol.OutcomeType, which may have records of any type.
+	isUnlisted := func(typ string) bool { return typ == protocol.OutcomeType }
+	types, err := clusterTypes(p.Replicas, slices.DeleteFunc(slices.Clone(s.only), isUnlisted)...)
 	if err != nil {
 		return err
 	}
-	types = append(types, protocol.OutcomeType)
-	if len(only) > 0 {
-		types = only
+	if len(s.only) > 0 {
+		types = slices.Clone(s.only)
 	}
-	head.SavedTypes = slices.Compact(slices.Sorted(slices.Values(types)))
-	if err := s.begin(ctx); err != nil {
-		return err
-	}
-	defer s.end(ctx)
-	// Without a leader, begin gets no snapshot ID, and the keys may disagree on durable messages.
-	head.Uncoordinated = s.running.Snapshot == 0
-	s.client.FailFast = false // from now on, wait for members that restart
+	head.SavedTypes = slices.Compact(slices.Sorted(slices.Values(append(types, protocol.OutcomeType))))
 	head.Cluster = p.ClusterID
 	head.Version = p.Version
 	for _, m := range p.Base {
 		head.Members = append(head.Members, m.ID)
 	}
-	s.content.Head = head
-	err = s.saveKeys(ctx, f, head)
+	return nil
+}
+
+// write writes the snapshot to f. It returns errFinalized if head is no longer true.
+func (s *saver) write(ctx context.Context, f io.Writer, head snapshot.Head) error {
+	err := s.saveKeys(ctx, f, head)
 	if why, ok := errors.AsType[*api.Problem](err); ok && why.Code == "cluster-version" {
 		return errFinalized
 	}
@@ -240,17 +280,11 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 		return err
 	}
 	// The member that has sent the last pages may have lagged behind their owners.
-	if p, err = s.currentPlacement(ctx); err != nil {
-		return err
-	}
-	if p.Cluster() > head.ClusterVersion {
+	p, err := s.currentPlacement(ctx)
+	if err == nil && p.Cluster() > head.ClusterVersion {
 		return errFinalized
 	}
-	if s.content.needsRecords && !slices.ContainsFunc(types, isRecordType) {
-		s.say("warning: some outcomes of idempotency keys are not saved, so those calls would run again after a restore; "+
-			"add --type %s", protocol.OutcomeType)
-	}
-	return nil
+	return err
 }
 
 // checkVersion returns an error unless this binary can write a file with the header h.
@@ -268,23 +302,25 @@ func (s *saver) checkVersion(h snapshot.Head) error {
 	return nil
 }
 
-func isRecordType(typ string) bool { return typ == protocol.OutcomeType }
+// isOfOtherType reports whether k is a record of an actor whose type is not saved.
+func (s *saver) isOfOtherType(k snapshot.Key) bool {
+	isOf := func(typ string) bool { return typ != protocol.OutcomeType && isSelected(k, []string{typ}) }
+	isAllWanted := len(s.only) == 0 || len(s.content.SavedTypes) == 1
+	return k.Type == protocol.OutcomeType && !isAllWanted && !isOfAnyActor(k) && !slices.ContainsFunc(s.only, isOf)
+}
 
 // begin tells the cluster that a snapshot starts, so that the saved keys agree on durable
-// messages. Without a leader it only warns, because such a snapshot is still better than none.
+// messages. Without a leader it gets no snapshot ID, and returns no error.
 func (s *saver) begin(ctx context.Context) error {
 	ctx, done := context.WithTimeout(ctx, s.timeout)
 	defer done()
 	var err error
 	s.running, err = api.BeginSnapshot.Call(ctx, s.client, nil)
 	if why, ok := errors.AsType[*api.Problem](err); ok && (exitCodeOf(why) == exitNoLeader || why.UnknownOutcome) {
-		s.say("warning: %s: %v", uncoordinatedWarning, err)
 		return nil
 	}
 	return err
 }
-
-const uncoordinatedWarning = "the snapshot is taken without a leader, so a restore may lose or repeat durable messages"
 
 // end tells the cluster that the snapshot is over, so that it frees the data kept for it. It works
 // even after an interrupt. If it fails, the leader ends the snapshot a day later.
@@ -318,6 +354,7 @@ func (s *saver) saveKeys(ctx context.Context, f io.Writer, head snapshot.Head) (
 		if err != nil {
 			return err
 		}
+		page.Keys = slices.DeleteFunc(page.Keys, s.isOfOtherType)
 		switch err := w.Write(&page, count); {
 		case errors.Is(err, snapshot.ErrDamaged) || errors.Is(err, snapshot.ErrShort): // the base
 			return badSnapshot(err)
@@ -361,7 +398,10 @@ func snapshotVerifyCmd(c *cli) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return c.printContent(x)
+		if err := c.printContent(x); err != nil {
+			return err
+		}
+		return x.flaw()
 	}
 	return cmd
 }

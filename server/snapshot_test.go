@@ -2,7 +2,6 @@ package server
 
 import (
 	"bytes"
-	"fmt"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -11,7 +10,6 @@ import (
 
 	"chainmail"
 	"chainmail/internal/api"
-	"chainmail/internal/test/testenv"
 )
 
 // A snapshot is saved, checked and restored. Each command has the exit code that scripts rely on.
@@ -81,34 +79,6 @@ func TestSnapshotCommands(t *testing.T) {
 	if files, err := os.ReadDir(dir); err != nil || len(files) != 3 {
 		t.Errorf("files are left: %v, %v", files, err)
 	}
-}
-
-// An actor has more outcomes than it can keep. A restore of only that actor brings the others too, and a
-// snapshot that lacks them warns.
-func TestPartialSnapshotsAndOutcomes(t *testing.T) {
-	const calls = 200
-	from, to := dev(t), dev(t)
-	addAll := func(command func(args ...string) (int, string, string)) {
-		for i := range calls {
-			if _, out, msgs := command("counter", "add", "n", "1", "--idempotency-key", fmt.Sprint(i)); out != fmt.Sprintln(i+1) {
-				t.Fatalf("call %d: got %s%s, want %d", i, out, msgs, i+1)
-			}
-		}
-	}
-	addAll(from)
-	file := filepath.Join(t.TempDir(), "counters.snap")
-	testenv.Eventually(t, "a snapshot without records warns", func() bool {
-		_, _, msgs := from("snapshot", "save", file, "--overwrite", "--type", "counter")
-		return strings.Contains(msgs, "add --type @outcome")
-	})
-	code, _, msgs := from("snapshot", "save", file, "--overwrite", "--type", "counter", "--type", "@outcome")
-	if code != exitOK || strings.Contains(msgs, "warning") {
-		t.Fatalf("got the code %d and %s, want 0 and no warning", code, msgs)
-	}
-	if code, _, msgs := to("snapshot", "restore", file, "counter", "n"); code != exitOK {
-		t.Fatal(msgs)
-	}
-	addAll(to)
 }
 
 // A restore writes nothing if any file of a chain is damaged, even after the last key.

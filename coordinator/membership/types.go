@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"chainmail/internal/plural"
+	"chainmail/internal/view"
 	"chainmail/ring"
 )
 
@@ -56,7 +57,7 @@ func (p *Placement) Count(typ string) int { return CountOf(p.Replicas, typ) }
 // CountOf looks up the replica count of an actor type in a map like Placement.Replicas. It falls
 // back to the default count.
 func CountOf(replicas map[string]int, typ string) int {
-	if n := replicas[typ]; n != 0 {
+	if n := replicas[view.PlacedAs(typ)]; n != 0 {
 		return n
 	}
 	return replicas[""]

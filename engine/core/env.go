@@ -119,6 +119,9 @@ func (e *env) memberWalkBudget() int { return e.cfg.Sizes.Walk * e.shards }
 func (e *env) configOf(typ string) *protocol.TypeConfig {
 	if e.lastType != typ {
 		e.lastType = typ
+		if protocol.IsRecordType(typ) { // this member may lack the type of the actor
+			typ = protocol.OutcomeType
+		}
 		e.lastConfig = e.cfg.Types[typ]
 	}
 	return &e.lastConfig

@@ -78,7 +78,8 @@ func (x *expiry) hasExpired(pages protocol.Pages) bool {
 // needsNoHandler reports whether a copy has expired, and its delete involves nothing else.
 func (x *expiry) needsNoHandler(s *slot) bool {
 	hasOtherWork := !s.summary.OnlyExpires || s.summary.Background ||
-		s.pages.HasPrefix(protocol.MessagePrefix) || s.pages.HasPrefix(protocol.OutcomePrefix)
+		s.pages.HasPrefix(protocol.MessagePrefix) || s.pages.HasPrefix(protocol.OutcomePrefix) ||
+		s.pages.HasPrefix(protocol.TokenPage)
 	for term := range s.pages.Under(protocol.TermPrefix, "") {
 		hasOtherWork = hasOtherWork || len(term.Data) > 0 // it has claimed a unique value
 	}

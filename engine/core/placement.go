@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/view"
 	"chainmail/ring"
 )
 
@@ -124,7 +125,7 @@ func replicaCountsOf(p *protocol.Placement, typ string) replicaCounts {
 }
 
 func countOf(counts map[string]int, typ string) int {
-	if n := counts[typ]; n > 0 || n == Pinned {
+	if n := counts[view.PlacedAs(typ)]; n > 0 || n == Pinned {
 		return n
 	}
 	return max(1, counts[""])

@@ -86,7 +86,7 @@ type HashedCopy struct {
 	Stamp protocol.Stamp
 	Group int
 	Hash  protocol.Sum
-	Pages []protocol.Page // nil unless its type is saved
+	Pages []protocol.Page // nil unless its type is saved; a record is saved with its actor
 }
 
 // HashedCopies visits the copies from a position up to the token to, in order, including tombstones.
@@ -110,7 +110,7 @@ func (c *Core) HashedCopies(types []string, from protocol.Position, to ring.Toke
 		visit: func(e *protocol.Entry, _ *location) bool {
 			s, ok := byType[e.Key.Type]
 			if !ok {
-				s = selection{groupOf(p, types, p.countsOf(e.Key.Type)), slices.Contains(types, e.Key.Type)}
+				s = selection{groupOf(p, types, p.countsOf(e.Key.Type)), slices.Contains(types, e.Key.Actor().Type)}
 				byType[e.Key.Type] = s
 			}
 			x := HashedCopy{Key: e.Key, Stamp: e.Meta.Stamp, Group: s.group}

@@ -18,10 +18,16 @@ const (
 // see package dedup. The core treats them like the pages of durable messages.
 const OutcomePrefix = "@outcome/"
 
+// The pages with the last fencing token that an actor has issued; see package kinds.
+const (
+	TokenPage     = "@token"                 // a part of the state
+	KeptTokenPage = OutcomePrefix + ".token" // takes its place when the state is deleted
+)
+
 // Internal actor types, which all members can run. The sizes of their states follow from those of
 // other keys and of messages, so Limits.State does not apply.
 const (
-	OutcomeType  = "@outcome"  // a record: it holds one outcome for which its actor had no room
+	OutcomeType  = "@outcome"  // a record that has a token of its own; see records.go
 	PreImageType = "@preimage" // holds the state that another key has in a running snapshot
 )
 
@@ -41,4 +47,4 @@ func IsStatePage(page string) bool {
 }
 
 // HasLimits reports whether Limits.State applies to a key.
-func HasLimits(k Key) bool { return k.Type != OutcomeType && k.Type != PreImageType }
+func HasLimits(k Key) bool { return !IsRecordType(k.Type) && k.Type != PreImageType }

@@ -72,7 +72,7 @@ type Method struct {
 
 	IsOpenToClients bool   // clients may send it although it is internal
 	PublicName      string // its name for permissions and interceptors; "": the name itself
-	IsForRecords    bool   // it may be addressed to keys of OutcomeType
+	IsForRecords    bool   // it may be addressed to records
 
 	// Which limits apply to it.
 

@@ -61,9 +61,11 @@ func (e *Execute) CheckChanges(changes []Change) (size CopySize, refusal Result)
 	size = e.sizeAfter(changes)
 	grows := size.State > e.Size.State
 	// A record keeps its outcome as its state. A full replica must get no new outcome in either form.
-	addsOutcome := size.Outcomes > e.Size.Outcomes || grows && e.Key.Type == OutcomeType
+	addsOutcome := size.Outcomes > e.Size.Outcomes || grows && IsRecordType(e.Key.Type)
+	// A delete frees space, so the fencing token that it keeps must not prevent it.
+	isOutcome := func(ch Change) bool { return IsOutcomePage(ch.Name) && ch.Name != KeptTokenPage }
 	switch {
-	case addsOutcome && e.FullReplica != "":
+	case addsOutcome && e.FullReplica != "" && (grows || slices.ContainsFunc(changes, isOutcome)):
 		return refuse(CodeOverloaded, "the idempotency key cannot be stored, because the disk of member %s is almost full; "+
 			"delete keys without an idempotency key, add a member or enlarge that disk", e.FullReplica)
 	case !HasLimits(e.Key):

@@ -18,8 +18,11 @@ type Key struct{ Type, Name string }
 
 func (k Key) String() string { return k.Type + "/" + k.Name }
 
-// Token returns the position of the key on the ring.
-func (k Key) Token() ring.Token { return ring.KeyToken(ring.HashV1, k.Type, k.Name) }
+// Token returns the position of the key on the ring. A record has that of its actor.
+func (k Key) Token() ring.Token {
+	k = k.Actor()
+	return ring.KeyToken(ring.HashV1, k.Type, k.Name)
+}
 
 // Hashed formats the key as its type and token. Log output uses this form, because key names may
 // contain personal data. `cluster ring locate` shows the token of a key.

@@ -12,7 +12,6 @@ import (
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/engine/protocol"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
@@ -75,7 +74,6 @@ func TestRestoredKeysAreWhole(t *testing.T) {
 		if got := restoreAll(t, from, to, "alarm", false); got[kinds.Written] != 10 {
 			t.Fatal(got)
 		}
-		restoreAll(t, from, to, protocol.OutcomeType, false)
 		again := func(want int, class error) {
 			t.Helper()
 			for i := range 10 {
@@ -180,7 +178,11 @@ func TestManyIdempotencyKeysOfOneKey(t *testing.T) {
 	from.Kill(from.Owner("tally", "k"))
 	check("after a failover", from)
 	to := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}, Members: 1})
-	restoreAll(t, from, to, "tally", false)
-	restoreAll(t, from, to, protocol.OutcomeType, false)
+	for page := (raw.SnapshotPage{More: true}); page.More; {
+		page = must(member.Of(from.Any()).ReadSnapshot(ctx, raw.SnapshotQuery{Types: []string{"tally"}, From: page.Next}))
+		for _, k := range page.Keys {
+			must(member.Of(to.Any()).Restore(ctx, k.Type, k.Key, k.Pages, false))
+		}
+	}
 	check("after a restore", to)
 }

@@ -147,9 +147,10 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 		return Restored{}, problem("bad-request", "%v", err)
 	}
 	for _, k := range keys {
-		// No program registers the type of outcome records, but every member can store them.
-		if !h.types.has(k.Type) && k.Type != protocol.OutcomeType {
-			return Restored{}, h.types.missing(k.Type, "", h.types.unknownType(k.Type))
+		// No program registers the types of records, but every member can store them.
+		typ := protocol.Key{Type: k.Type}.Actor().Type
+		if !h.types.has(typ) && typ != protocol.OutcomeType {
+			return Restored{}, h.types.missing(typ, "", h.types.unknownType(typ))
 		}
 	}
 	if !q.DryRun {

@@ -425,7 +425,7 @@ func (c *listAttempt) replicaSets(k protocol.Key) [][]string {
 	if c.placement.Count(k.Type) == membership.Pinned {
 		return [][]string{{protocol.PinnedTo(k)}}
 	}
-	return c.replicaSetsAt(k.Type, ring.KeyToken(c.placement.Ring.Hash, k.Type, k.Name))
+	return c.replicaSetsAt(k.Type, k.Token())
 }
 
 func (c *listAttempt) replicaSetsAt(typ string, t ring.Token) [][]string {

@@ -12,6 +12,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
@@ -156,6 +157,11 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 	}
 	if err != nil {
 		return snapshot.Page{}, err
+	}
+	// Records follow their actor. The next page reads them later, and so finds all that it has moved.
+	lacksPreImage := func(k snapshot.Key) bool { return dedup.LacksPreImage(k.Pages, s.query.Snapshot) }
+	if i := slices.IndexFunc(page.Keys, lacksPreImage); i >= 0 {
+		s.endAt(snapshot.Position(page.Keys[i]))
 	}
 	// A key without pages does not exist. Later steps may have ended the page before a key.
 	isOmitted := func(k snapshot.Key) bool { return len(k.Pages) == 0 || s.endsBefore(snapshot.Position(k)) }

@@ -14,8 +14,6 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/internal/actors/dedup"
-	internalmember "chainmail/internal/member"
-	"chainmail/internal/raw"
 	"chainmail/rpc"
 )
 
@@ -125,7 +123,6 @@ func (w *worker) repeatCall(n *chainmail.Node) {
 	if len(w.keyedCalls) == 0 {
 		return
 	}
-	w.saveOrRestoreOutcomes(n)
 	s = pick(w.rnd, w.keyedCalls...)
 	schema := s.schema // an HTTP caller repeats its text
 	if !s.isHTTP {
@@ -142,23 +139,6 @@ func (w *worker) repeatCall(n *chainmail.Node) {
 	}
 	if _, err := w.sendKeyedCall(n, &keyedCall{id: s.id, value: -s.value}, s.schema); err == nil && !w.f.lostSince(s.began) {
 		w.f.found.add("repeated", "%s of idempotent/%s was accepted with another value", s.id, w.key)
-	}
-}
-
-// saveOrRestoreOutcomes sometimes saves the worker's key of the type "idempotent", or restores it. Neither
-// may make it forget an outcome.
-func (w *worker) saveOrRestoreOutcomes(n *chainmail.Node) {
-	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
-	defer done()
-	switch k := w.rnd.IntN(8); {
-	case k == 0:
-		page, _ := internalmember.Of(n).List(ctx,
-			raw.ListQuery{Type: idempotentType, Prefix: w.key, Limit: 1, Backup: true})
-		if len(page.Items) == 1 && page.Items[0].Key == w.key {
-			w.savedOutcomes = page.Items[0].Pages
-		}
-	case k <= 2 && w.savedOutcomes != nil:
-		internalmember.Of(n).Restore(ctx, idempotentType, w.key, w.savedOutcomes, k == 1)
 	}
 }
 

@@ -43,16 +43,15 @@ type worker struct {
 	rnd *rand.Rand
 	n   int // the last number that was used as a value
 
-	possible      map[versionedState]bool // states that its versioned key may have, as of the phase seen
-	seen          phase
-	saved         map[string]snapshot // by type
-	tokens        map[string]uint64   // the highest so far, by kind
-	stamps        map[string]bool     // issued by kv for stampKey
-	oldStamp      string              // of a value that was replaced
-	keyedCalls    []*keyedCall
-	savedOutcomes map[string][]byte // the pages of its key of the type "idempotent"
-	sagas         []*startedSaga
-	indexed       indexedLog
+	possible   map[versionedState]bool // states that its versioned key may have, as of the phase seen
+	seen       phase
+	saved      map[string]snapshot // by type
+	tokens     map[string]uint64   // the highest so far, by kind
+	stamps     map[string]bool     // issued by kv for stampKey
+	oldStamp   string              // of a value that was replaced
+	keyedCalls []*keyedCall
+	sagas      []*startedSaga
+	indexed    indexedLog
 
 	stopWatcher func()
 	mu          sync.Mutex

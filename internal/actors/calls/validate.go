@@ -77,7 +77,7 @@ func (x *Caller) Validate(c *Call) error {
 	}
 	size := len(c.Body) + len(c.Method) + len(c.Key.Type)
 	own, to := x.ownType(c.Key.Type), protocol.PinnedTo(c.Key)
-	switch name := len(c.Key.Name); {
+	switch name := len(c.Key.Actor().Name); {
 	case IsScan(c.Method) && name > protocol.DefaultName:
 		return bad("the prefix has %d bytes; at most %d are allowed", name, protocol.DefaultName)
 	case name == 0 && !IsScan(c.Method) || name > protocol.DefaultName:
@@ -110,7 +110,7 @@ func (x *Caller) Validate(c *Call) error {
 func (x *Caller) validateType(c *Call) error {
 	typ := c.Key.Type
 	switch {
-	case x.Known(typ), typ == protocol.OutcomeType && protocol.MethodOf(c.Method).IsForRecords:
+	case x.Known(typ), protocol.IsRecordType(typ) && protocol.MethodOf(c.Method).IsForRecords:
 		return nil
 	case c.Method == protocol.DeleteMethod && x.Placements.Placement().IsAbandoned(typ):
 		// The keys of a type that no member has any more stay until an operator deletes them.

@@ -64,7 +64,7 @@ func TestRuleForRepeats(t *testing.T) {
 // withOutcomes returns an actor with n outcomes. Outcome i was made at the time 1+i, for an hour.
 func withOutcomes(n int) *protocol.Execute {
 	var pages []protocol.Page
-	e := new(protocol.Execute)
+	e := &protocol.Execute{Delivery: new(protocol.Delivery)}
 	for i := range n {
 		p := protocol.Page{Name: OutcomePage(fmt.Sprint(i)), Data: NewOutcome(&firstRun, &firstResult, due.Wall(1+i), time.Hour)}
 		e.Size.Add(p.Name, protocol.PageSize(p.Name, p.Data))
@@ -94,7 +94,8 @@ func TestMoveRemovesOnlySavedOutcomes(t *testing.T) {
 		t.Errorf("got %d removals, want %d", len(removed), maxMovedOutcomes-1)
 	}
 	after := protocol.NewPages([]protocol.Page{{Name: marker.Name, Data: marker.Data}})
-	if !MayHaveRecords(after, last-1) || MayHaveRecords(after, last) {
+	mayHaveRecords := func(now due.Wall) bool { return len(Lookups(actorWith(after), OutcomePage(""), now)) > 0 }
+	if !mayHaveRecords(last-1) || mayHaveRecords(last) {
 		t.Errorf("got records until %d, want %d", Outcome(marker.Data).ExpiresAt(), last)
 	}
 	for _, m := range movingIn(x.Body) {
@@ -130,7 +131,7 @@ func FuzzOutcome(f *testing.F) {
 	f.Add(AppendMoving(nil, Moving{Page: "p", Outcome: firstOutcome}))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		Outcome(data).Repeat(&firstRun)
-		e := &protocol.Execute{State: protocol.NewPages([]protocol.Page{{Name: OutcomePage(""), Data: data}})}
+		e := actorWith(protocol.NewPages([]protocol.Page{{Name: OutcomePage(""), Data: data}}))
 		e.Size.Outcomes = MaxOutcomeBytes
 		ExpireOutcomes(e.State, 1)
 		for _, m := range movingIn(MoveOutcomes(e, movingIn(data), 1).Body) {

@@ -78,6 +78,7 @@ func (h *Host) finishWrite(e *protocol.Execute, x *protocol.Executed) *protocol.
 	if e.Size.Outcomes > 0 && protocol.MethodOf(e.Method).IsWakeUp {
 		x.Changes = append(x.Changes, dedup.ExpireOutcomes(e.State, h.Now())...)
 	}
+	h.keepToken(e, x)
 	due.Update(e, x)
 	h.addChangeMessages(e, x)
 	for _, ch := range x.Changes {

@@ -173,7 +173,7 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		return h.restore(d, e)
 	case e.Method == protocol.DeleteMethod && h.hasType(e.Key.Type):
 		return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return runDelete(d, e) }))
-	case e.Key.Type == protocol.OutcomeType:
+	case protocol.IsRecordType(e.Key.Type):
 		return h.finishWrite(e, h.runRecord(e))
 	case d == nil && len(h.cfg.Incoming) == 0: // a built-in type, or an unknown one, which is refused
 		return h.runBuiltin(e, builtinActor{Host: h})
@@ -215,7 +215,7 @@ func needsEpoch(e *protocol.Execute) *protocol.Executed {
 
 // hasType reports whether this member knows a type, and so its schema versions and its indexes.
 func (h *Host) hasType(typ string) bool {
-	return h.types[typ] != nil || builtin[typ] != nil || typ == protocol.OutcomeType
+	return h.types[typ] != nil || builtin[typ] != nil || protocol.IsRecordType(typ)
 }
 
 // runLocked runs a message under mu.
@@ -355,10 +355,7 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 			return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Skipped)}}
 		}
 	}
-	if e.Key.Type == protocol.OutcomeType && e.State.HasState() { // it has that outcome, or a later one
-		return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Same)}}
-	}
-	x := h.replaceState(e, func() *protocol.Executed { return kinds.RunRestore(e, version) })
+	x := h.replaceState(e, func() *protocol.Executed { return kinds.RunRestore(e, version, h.Now()) })
 	h.addChangeMessages(e, x)
 	hasIndexes := d != nil && len(d.indexes) > 0
 	if hasIndexes && len(x.Changes) > 0 {

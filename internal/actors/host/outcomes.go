@@ -17,9 +17,9 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 	page, now := dedup.OutcomePage(e.IdempotencyKey), h.Now()
 	data, _ := e.State.Data(page)
 	outcome := dedup.Outcome(data)
-	var records []protocol.Key
+	var records []dedup.Lookup
 	if outcome.ExpiresAt() <= now {
-		records = h.recordsOf(e, page, now)
+		records = dedup.Lookups(e, page, now)
 	}
 	// The outcome may be in a record. Without reading that, the call could run twice.
 	if len(records) > 0 {
@@ -34,6 +34,11 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 		outcome = found.outcome
 	}
 	switch {
+	case now < outcome.ExpiresAt() && e.Delivery.Paused:
+		// The caller may be a run that is restored already, and this actor may be next. The run would
+		// then go on without the effect.
+		return failed(e, protocol.Errorf(protocol.AppUnknown, "a restore may still undo the call with this idempotency "+
+			"key; repeat it afterwards; if no restore is running, run: cluster messages resume"))
 	case now < outcome.ExpiresAt():
 		// This comes before the refusals below, which tell the caller that the call has never run.
 		return h.interceptDuplicate(h.incomingContext(e), e, outcome.Repeat(e))

@@ -33,19 +33,20 @@ const (
 	maxLookupAge = 30 * time.Second
 )
 
-// runRecord runs a request to a key of protocol.OutcomeType.
+// runRecord runs a request to a record.
 func (h *Host) runRecord(e *protocol.Execute) *protocol.Executed {
 	x := e.Outcome()
 	switch e.Method {
 	case protocol.ReadOutcomeMethod:
-		x.Body = dedup.ReadRecord(e.State)
+		x.Body = dedup.AnswerLookup(e.State, e.Body)
 	case protocol.WriteOutcomeMethod:
 		moving, err := dedup.ParseMoving(e.Body)
 		if err != nil { // after a success, the actor would remove the outcome
 			return failed(e, err)
 		}
 		for _, m := range moving {
-			if !messages.MayStep(e, m.Version) || !h.hasPreImages(h.activation(e), e) {
+			// A snapshot may have any record of a branch, because the saved actor tells which ones count.
+			if m.Branch == "" && (!messages.MayStep(e, m.Version) || !h.hasPreImages(h.activation(e), e)) {
 				return waitsForSnapshot(e)
 			}
 			x.Changes = dedup.WriteRecord(e.State, m, h.Now())
@@ -62,7 +63,7 @@ func (h *Host) runMoveOutcomes(e *protocol.Execute) *protocol.Executed {
 	}
 	// An outcome that cannot be removed at this version stays, and is saved again later.
 	saved = slices.DeleteFunc(saved, func(m dedup.Moving) bool { return !messages.MayStep(e, m.Version) })
-	if len(saved) > 0 && !h.hasPreImages(h.activation(e), e) {
+	if len(saved) > 0 && !h.hasPreImages(h.activation(e), e) && !dedup.SkipsPreImages(e) {
 		return waitsForSnapshot(e)
 	}
 	if all := h.activation(e).lookups; all != nil {
@@ -167,7 +168,7 @@ func (m *move) startWrite(outcome dedup.Moving) {
 	m.writing[outcome.Page] = true
 	h.wg.Go(func() {
 		defer h.recordWrites.Release(1)
-		record := dedup.RecordKey(m.actor, outcome.Page)
+		record := dedup.RecordKey(m.actor, outcome.Branch, outcome.Page)
 		r, err := h.ask(h.ctx, record, protocol.WriteOutcomeMethod, dedup.AppendMoving(nil, outcome))
 		m.results <- writtenRecord{outcome.Saved(r.Version), err}
 	})
@@ -218,20 +219,9 @@ func (all *lookups) discard(page string) {
 	}
 }
 
-// recordsOf returns the records that may have the outcome of the call e.
-func (h *Host) recordsOf(e *protocol.Execute, page string, now due.Wall) (records []protocol.Key) {
-	if dedup.MayHaveRecords(e.State, now) {
-		records = append(records, dedup.RecordKey(e.Key, page))
-	}
-	if now < due.Wall(e.Delivery.ImportsUntil) {
-		records = append(records, dedup.ImportedRecordKey(&e.Request))
-	}
-	return records
-}
-
 // takeLookup returns what the records for the call e have. It returns nil if that is not known yet. They
 // are then read, and the call must be postponed.
-func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string, records []protocol.Key) *foundOutcome {
+func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string, records []dedup.Lookup) *foundOutcome {
 	if a.lookups == nil {
 		a.lookups = new(lookups)
 	}
@@ -264,14 +254,14 @@ func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string, recor
 	return nil
 }
 
-// readRecords reads records until one has an outcome. The caller must close the memory of the result.
-func (h *Host) readRecords(ctx context.Context, records []protocol.Key) *foundOutcome {
+// readRecords reads records until one has the outcome. The caller must close the memory of the result.
+func (h *Host) readRecords(ctx context.Context, records []dedup.Lookup) *foundOutcome {
 	found := &foundOutcome{memory: budget.Holder{Account: h.cfg.Outcomes}}
 	for _, record := range records {
 		switch outcome, err := h.readRecord(ctx, record); {
 		case err != nil:
 			found.err = err
-		case len(outcome) == 0:
+		case !record.Finds(outcome):
 			continue
 		case !found.memory.Reserve(len(outcome)):
 			found.err = errTooManyFound
@@ -284,9 +274,9 @@ func (h *Host) readRecords(ctx context.Context, records []protocol.Key) *foundOu
 }
 
 // readRecord reads a record. If its call has not run yet, it waits for that until ctx ends.
-func (h *Host) readRecord(ctx context.Context, record protocol.Key) (dedup.Outcome, error) {
+func (h *Host) readRecord(ctx context.Context, l dedup.Lookup) (dedup.Outcome, error) {
 	for {
-		r, err := h.ask(ctx, record, protocol.ReadOutcomeMethod, nil)
+		r, err := h.ask(ctx, l.Record, protocol.ReadOutcomeMethod, l.Body)
 		if err != nil || due.WallIn(r.Body) != dedup.Pending || !syncx.Sleep(ctx, batchWait) {
 			return r.Body, err
 		}

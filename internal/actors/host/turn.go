@@ -10,6 +10,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/syncx"
 	"chainmail/rpc"
@@ -256,10 +257,10 @@ func (i *instance) applyDeferred(t *Turn) []protocol.Change {
 	t.end()
 	if t.deleted {
 		// Timers and reminders go with the key, including those that this handler has set. Its
-		// durable messages are still sent.
+		// durable messages are still sent, and its fencing tokens count.
 		i.Discard()
 		t.timers = []func(){func() { cancelTimers(i.timers) }}
-		return append([]protocol.Change{{Delete: true}}, t.takeMessages()...)
+		return slices.Concat([]protocol.Change{{Delete: true}}, t.takeMessages(), kinds.KeepToken(t.e, t.token, i.h.Now()))
 	}
 	return t.runDeferred()
 }

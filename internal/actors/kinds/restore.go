@@ -2,13 +2,13 @@ package kinds
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/binenc"
 )
@@ -48,17 +48,11 @@ func AppendRestore(b []byte, pages map[string][]byte, o RestoreOptions) []byte {
 	return b
 }
 
-// RunRestore restores a key to the pages from a snapshot, which the message of e carries. It
-// rejects pages with a schema version above maxVersion.
-//
-// The saved pages of indexes are dropped, because another key may have taken a unique value since. The key
-// keeps its terms, but counts as unindexed until the runner has brought them up to date.
-func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
-	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
-	r := binenc.NewReader(e.Body)
-	overwrite := r.Byte() == 1
-	isDryRun := r.Byte() == 1
-	var pages []protocol.Page
+// parseRestore decodes the result of AppendRestore. It reports false unless that has valid pages.
+func parseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool) {
+	r := binenc.NewReader(body)
+	o.Overwrite = r.Byte() == 1
+	o.DryRun = r.Byte() == 1
 	for size := 0; r.More(); {
 		p := protocol.Page{Name: r.Text(), Data: r.Bytes()}
 		size += protocol.PageSize(p.Name, p.Data) // checked here, because tiny pages take much memory
@@ -68,101 +62,110 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 		}
 		pages = append(pages, p)
 	}
-	if r.Bad() || len(pages) == 0 {
+	return pages, o, !r.Bad() && len(pages) > 0
+}
+
+// RunRestore restores a key to the pages from a snapshot, which the message of e carries. It
+// rejects pages with a schema version above maxVersion.
+//
+// The outcomes of idempotency keys go with the state. A key that gets the saved state gets the saved
+// outcomes in place of its own, and a key that keeps another state gets none.
+//
+// The saved pages of indexes are dropped, because another key may have taken a unique value since. The key
+// keeps its terms, but counts as unindexed until the runner has brought them up to date.
+func RunRestore(e *protocol.Execute, maxVersion int, now due.Wall) *protocol.Executed {
+	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Reason: "restored"}
+	pages, o, ok := parseRestore(e.Body)
+	if !ok {
 		x.AppCode = protocol.AppInvalid
 		x.Text = "the message does not have the pages of a snapshot"
 		return x
 	}
-	outcomes := missingOutcomes(e.State, pages)
-	pages = slices.DeleteFunc(pages, func(p protocol.Page) bool { return IsIndexPage(p.Name) || protocol.IsOutcomePage(p.Name) })
-	saved := protocol.NewPages(pages)
+	saved := protocol.NewPages(slices.DeleteFunc(pages, func(p protocol.Page) bool { return IsIndexPage(p.Name) }))
 	// Pages that cannot be decoded are restored as they are. Only the calls of their key fail.
 	if have, _ := SchemaVersion(saved.Data(SchemaPage)); have > maxVersion {
 		x.AppCode, x.Text = protocol.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, "+
 			"and the members have version %d; upgrade them first", e.Key, have, maxVersion)
 		return x
 	}
-	hasMessages := slices.ContainsFunc(e.State.All(), isMessagePage)
-	lastToken, tokenErr := LastToken(e.State)
-	done := func(what Restored) *protocol.Executed {
-		x.Body = []byte{byte(what)}
-		if !isDryRun {
-			x.Changes = append(x.Changes, outcomes...)
-			due.Update(e, x)
-		}
-		if what == Written && !isDryRun {
-			// Stop the activation if anything may have run on the old state, or if there is work to
-			// start. Otherwise keep it: if it ended before the slowest replica has acknowledged, it
-			// would offer the copy to all, which would take a third of a restore's processor time.
-			hasWork := protocol.IsActive(saved) || hasMessages || saved.HasPrefix(protocol.MessagePrefix)
-			x.Stop = e.Seq != 1 || hasWork
-		} else {
-			// The state is unchanged, so an activation that was already running can go on.
-			x.Stop = e.First
-		}
-		x.Reason = "restored"
-		return x
+	result, changes := planRestore(e, saved, o, now)
+	x.Body = []byte{byte(result)}
+	if !o.DryRun {
+		x.Changes = append(changes, restoreToken(e, saved, changes, now)...)
+		due.Update(e, x)
 	}
-	switch {
-	case !saved.HasState() && !saved.HasPrefix(protocol.MessagePrefix):
-		// The key did not exist, and had only outcomes. It may have been created since.
-		x := done(Same)
-		if len(outcomes) > 0 {
-			x.Body[0] = byte(Written)
-		}
-		return x
-	case tokenErr == nil && isEqual(e.State, pages, overwrite): // isEqual ignores a token that needs repair
-		return done(Same)
-	case !overwrite && (e.State.HasState() || hasMessages && !saved.HasState()):
-		// If neither has a state, only the messages differ, and the key's own are the newer ones.
-		return done(Kept)
-	case isDryRun && overwrite && (e.State.HasState() || hasMessages):
-		// This is how a dry run reports what would be overwritten; see RestoreOptions.DryRun.
-		return done(Kept)
-	case isDryRun:
-		return done(Written)
-	}
-	x.Changes = []protocol.Change{{Delete: true}}
-	if hasMessages && !overwrite { // the key was deleted, and its messages are newer than the saved ones
-		pages = slices.DeleteFunc(slices.Clone(pages), isMessagePage)
+	if result == Written && !o.DryRun {
+		// Stop the activation if anything may have run on the old state, or if there is work to
+		// start. Otherwise keep it: if it ended before the slowest replica has acknowledged, it
+		// would offer the copy to all, which would take a third of a restore's processor time.
+		hasWork := protocol.IsActive(saved) || hasMessages(e.State) || saved.HasPrefix(protocol.MessagePrefix)
+		x.Stop = e.Seq != 1 || hasWork
 	} else {
+		// The state is unchanged, so an activation that was already running can go on.
+		x.Stop = e.First
+	}
+	return x
+}
+
+// planRestore decides what a restore does with a key, and returns the changes of its state and its outcomes.
+func planRestore(e *protocol.Execute, saved protocol.Pages, o RestoreOptions, now due.Wall) (Restored, []protocol.Change) {
+	hasState := e.State.HasState()
+	existed := saved.HasState() || saved.HasPrefix(protocol.MessagePrefix)
+	_, tokenErr := LastToken(e.State)
+	isSame := tokenErr == nil && isEqual(e.State, saved.All(), o.Overwrite) // isEqual ignores a token that needs repair
+	switch {
+	case protocol.IsRecordType(e.Key.Type) && hasState:
+		// The actor may keep its state, and then needs what the record has now.
+		if !o.Overwrite || !dedup.MustReplaceRecord(e.Key, e.State, saved, now) {
+			return Same, nil
+		}
+	case !existed && hasState:
+		return Same, nil // a key that was created since stays as it is
+	case !existed:
+		changes := dedup.MergeOutcomes(e.State, saved)
+		if len(changes) == 0 {
+			return Same, nil
+		}
+		return Written, changes
+	case isSame && o.Overwrite:
+		// Later calls may have cancelled each other out, or have changed only other keys.
+		return Same, dedup.ReplaceOutcomes(e.State, saved)
+	case isSame:
+		return Same, dedup.MergeOutcomes(e.State, saved)
+	case !o.Overwrite && (hasState || hasMessages(e.State) && !saved.HasState()):
+		// If neither has a state, only the messages differ, and the key's own are the newer ones.
+		return Kept, nil
+	case o.DryRun && o.Overwrite && (hasState || hasMessages(e.State)):
+		// This is how a dry run reports what would be overwritten; see RestoreOptions.DryRun.
+		return Kept, nil
+	}
+	return Written, append(replaceState(e.State, saved, o), dedup.ReplaceOutcomes(e.State, saved)...)
+}
+
+// replaceState returns the changes that give a key its saved state and messages.
+func replaceState(state, saved protocol.Pages, o RestoreOptions) []protocol.Change {
+	changes := []protocol.Change{{Delete: true}}
+	keepsMessages := hasMessages(state) && !o.Overwrite // the key was deleted, and they are newer than the saved ones
+	if !keepsMessages {
 		// Messages outlive a delete of the state, so each has to be removed.
-		for p := range e.State.Under(protocol.MessagePrefix, "") {
-			x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Delete: true})
+		for p := range state.Under(protocol.MessagePrefix, "") {
+			changes = append(changes, protocol.Change{Name: p.Name, Delete: true})
 		}
 	}
-	for _, p := range pages {
-		// due.Update computes the wake-up time from the pages that the key ends up with.
-		if p.Name != protocol.DuePage {
-			x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Data: p.Data})
+	// This omits the wake-up time, which due.Update computes from the pages that the key ends up with.
+	for p := range saved.Each() {
+		if protocol.IsStatePage(p.Name) || strings.HasPrefix(p.Name, protocol.MessagePrefix) && !keepsMessages {
+			changes = append(changes, protocol.Change{Name: p.Name, Data: p.Data})
 		}
 	}
 	// The key keeps its current terms, which the delete above would remove.
-	for p := range e.State.Under(protocol.TermPrefix, "") {
-		x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Data: p.Data})
-	}
-	// Otherwise the actor would issue the same fencing tokens again.
-	if savedToken, _ := LastToken(saved); lastToken > savedToken {
-		x.Changes = append(x.Changes, TokenChange(lastToken))
-	}
-	return done(Written)
-}
-
-// missingOutcomes returns the changes that add the outcomes among the saved pages to a key, unless it has
-// them or later ones. A restore removes no outcome, whatever it does with the state.
-func missingOutcomes(state protocol.Pages, saved []protocol.Page) (changes []protocol.Change) {
-	for _, p := range saved {
-		if !protocol.IsOutcomePage(p.Name) {
-			continue
-		}
-		if have, _ := state.Data(p.Name); due.WallIn(have) < due.WallIn(p.Data) {
-			changes = append(changes, protocol.Change{Name: p.Name, Data: p.Data})
-		}
+	for p := range state.Under(protocol.TermPrefix, "") {
+		changes = append(changes, protocol.Change{Name: p.Name, Data: p.Data})
 	}
 	return changes
 }
 
-func isMessagePage(p protocol.Page) bool { return strings.HasPrefix(p.Name, protocol.MessagePrefix) }
+func hasMessages(pages protocol.Pages) bool { return pages.HasPrefix(protocol.MessagePrefix) }
 
 // IsIndexPage reports whether the named page belongs to a secondary index.
 func IsIndexPage(page string) bool {
@@ -170,13 +173,13 @@ func IsIndexPage(page string) bool {
 }
 
 // isEqual reports whether a key already has the given pages from a snapshot and no others, so that
-// it needs no restore. It ignores tokenPage, protocol.DuePage, and outcomes, and the pages of indexes and
+// it needs no restore. It ignores fencing tokens, the wake-up time, outcomes, and the pages of indexes and
 // of the dedup table. Unless isExact is set, the key may have more messages, such as the one with
 // which a change feed learns of an earlier restore.
 func isEqual(state protocol.Pages, pages []protocol.Page, isExact bool) bool {
 	compared := func(name string) bool {
 		isContent := protocol.IsStatePage(name) || protocol.IsMessagePage(name)
-		return isContent && !IsIndexPage(name) && name != tokenPage && name != protocol.DuePage
+		return isContent && !IsIndexPage(name) && name != protocol.TokenPage && name != protocol.DuePage
 	}
 	counted := func(name string) bool { return compared(name) && (isExact || !protocol.IsMessagePage(name)) }
 	now, then := 0, 0
@@ -197,25 +200,4 @@ func isEqual(state protocol.Pages, pages []protocol.Page, isExact bool) bool {
 		}
 	}
 	return now == then
-}
-
-// tokenPage names the page that holds the last fencing token that an actor has issued (see
-// actor.Turn.NextToken). A restore never lowers it.
-const tokenPage = "@token"
-
-// LastToken returns the last fencing token that an actor has issued, or 0.
-func LastToken(state protocol.Pages) (uint64, error) {
-	data, isStored := state.Data(tokenPage)
-	r := binenc.NewReader(data)
-	token := r.Number()
-	if isStored && !r.Whole() {
-		return 0, Undecodable(tokenPage, "a fencing token")
-	}
-	return token, nil
-}
-
-// TokenChange returns the page change that stores token as the last fencing token that an actor
-// has issued.
-func TokenChange(token uint64) protocol.Change {
-	return protocol.Change{Name: tokenPage, Data: binary.AppendUvarint(nil, token)}
 }

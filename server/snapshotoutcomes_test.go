@@ -1,0 +1,95 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"chainmail/chainmailtest"
+	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/snapshot"
+	"chainmail/internal/test/testenv"
+	"chainmail/internal/upgrade"
+	"chainmail/rpc"
+)
+
+// manyCalls is more than the outcomes that an actor can keep.
+const manyCalls = 200
+
+// addOnce makes or repeats the calls first to last-1 to the counter n. Each must have run once, in order.
+func (s *scene) addOnce(first, last int) {
+	s.t.Helper()
+	ctx, counters := s.t.Context(), s.Any().Counter()
+	for i := first; i < last; i++ {
+		if got, err := counters.Add(ctx, "n", 1, rpc.WithIdempotencyKey(fmt.Sprint(i))); got != int64(i+1) || err != nil {
+			s.t.Fatalf("call %d: got %d, %v, want %d", i, got, err, i+1)
+		}
+	}
+	if got, err := counters.Add(ctx, "n", 0); got != int64(last) || err != nil {
+		s.t.Fatalf("got the count %d, %v, want %d", got, err, last)
+	}
+	time.Sleep(time.Second) // the outcomes move
+}
+
+// A snapshot of one type has the records of its actors, and the restore of one actor brings them along. That
+// holds for the records of each cluster version, also after an upgrade.
+func TestPartialSnapshotsHaveOutcomes(t *testing.T) {
+	released := upgrade.Features
+	defer func() { upgrade.Features = released }()
+	testenv.VirtualTime(t, func(t *testing.T) {
+		upgrade.Features = released[:2]
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{})}
+		old, mixed := filepath.Join(t.TempDir(), "old.snap"), filepath.Join(t.TempDir(), "mixed.snap")
+		s.addOnce(0, manyCalls)
+		s.expect("snapshot save --type counter "+old, exitOK, "\n@outcome")
+		s.addOnce(manyCalls, 2*manyCalls)
+		s.expect("snapshot restore --overwrite --yes "+old, exitOK)
+		s.expect("counter get n", exitOK, fmt.Sprint(manyCalls))
+
+		upgrade.Features = released
+		for i := range s.Len() {
+			s.Stop(i)
+			s.Restart(i)
+			s.Settle()
+		}
+		s.expect("upgrade finalize --yes", exitOK)
+		s.addOnce(0, 2*manyCalls)
+		s.expect("snapshot save --type counter "+mixed, exitOK, "\n@outcome", "counter@outcome")
+		s.expect("snapshot save --type kv --overwrite "+old, exitOK)
+		if x, err := verify(old, nil, func(snapshot.Key) bool { return true }); err != nil || len(x.Types) > 0 {
+			t.Errorf("a snapshot of another type: got %+v, %v, want no keys", x, err)
+		}
+
+		s = &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1})}
+		s.expect("snapshot restore "+mixed+" counter n", exitOK)
+		s.addOnce(0, 2*manyCalls)
+	})
+}
+
+// Chainmail 0.1.0 has left the records out of a snapshot of one type.
+func TestSnapshotWithoutItsRecordsIsNoSuccess(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		until := due.WallOf(time.Now().Add(time.Minute))
+		pages := map[string][]byte{"v": []byte("value"), dedup.MovedPage: until.Append(until.Append(nil))}
+		file := filepath.Join(t.TempDir(), "kv.snap")
+		err := replaceFile(file, func(f *os.File) error {
+			w := snapshot.NewWriter(f, snapshot.Head{ID: "id", SavedTypes: []string{"kv"}}, nil)
+			page := snapshot.Page{}
+			page.Keys = []snapshot.Key{{Type: "kv", Key: "k", Pages: pages}}
+			return errors.Join(w.Write(&page, func(snapshot.Key) {}), w.Close())
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1})}
+		s.expect("snapshot verify "+file, exitFailed, "lacks some outcomes")
+		s.expect("snapshot restore "+file, exitFailed, "1 key restored", "lacks some outcomes")
+		s.expect("kv get k", exitOK, "value")
+		time.Sleep(time.Minute)
+		s.expect("snapshot verify "+file, exitOK)
+	})
+}
