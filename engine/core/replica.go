@@ -46,7 +46,7 @@ func (r *replica) admit(m *protocol.Message, s *slot) protocol.Code {
 		return protocol.CodeReceiving
 	}
 	isPinned := len(p.base) == 1 && r.cluster.placement.pinned(s.id.Type) // the first test is cheaper
-	if isPinned && !r.pins.admits(s.id.Type, m.Body) {
+	if isPinned && !r.pins.admits(s.id.Actor().Type, m.Body) {
 		// The removal of this member would lose the key without a warning.
 		return protocol.CodeReceiving
 	}
