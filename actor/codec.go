@@ -4,6 +4,8 @@ import "chainmail/internal/actors/codec"
 
 // Codec encodes messages and pages. v is always a pointer. The encoding should be deterministic,
 // because a page is replicated whenever its bytes change.
+//
+// A custom codec decides what a state keeps. After each write, the changed fields are what it decodes.
 type Codec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error
@@ -13,9 +15,11 @@ type Codec interface {
 // and values that they could not decode again.
 var (
 	// CBOR is the default (RFC 8949). Fields are named by the tag cbor, or else by the tag json. With
-	// the tag options keyasint and toarray, fields of newer schemas may not be preserved. Times are
-	// stored in UTC and must lie in the years 0 to 9999. Inside an interface, maps need string keys,
-	// and integers are decoded as int64, or as *big.Int if they do not fit.
+	// the tag options keyasint and toarray, fields of newer schemas may not be preserved. Times must
+	// lie in the years 0 to 9999, and maps inside an interface need string keys.
+	//
+	// In a message or an answer, times arrive in UTC. Integers in an interface arrive as int64, or as
+	// *big.Int if they do not fit. A state keeps both as they are.
 	CBOR Codec = codec.CBOR
 	// JSON uses encoding/json.
 	JSON Codec = codec.JSON

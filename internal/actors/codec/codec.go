@@ -51,7 +51,7 @@ var (
 
 type cborCodec struct{}
 
-func (c cborCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, cborEncoder.Marshal, v) }
+func (c cborCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, v) }
 
 // Unmarshal decodes CBOR into v. It copies data first, because an UnmarshalBinary or UnmarshalCBOR
 // method may keep it.
@@ -61,11 +61,19 @@ func (cborCodec) Unmarshal(data []byte, v any) error {
 
 type jsonCodec struct{}
 
-func (c jsonCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, json.Marshal, v) }
+func (c jsonCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, v) }
 
 // Unmarshal decodes JSON into v. It copies data first, because an UnmarshalJSON method may keep
 // it.
 func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(bytes.Clone(data), v) }
+
+// marshalUnchecked encodes v with c, which is CBOR or JSON. v must not contain itself.
+func marshalUnchecked(c Codec, v any) ([]byte, error) {
+	if c == JSON {
+		return json.Marshal(v)
+	}
+	return cborEncoder.Marshal(v)
+}
 
 type protobuf struct{}
 

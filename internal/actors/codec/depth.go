@@ -15,15 +15,15 @@ const maxDepth = 1000
 // marshalChecked encodes v and ensures that c can decode the result, because a state that cannot
 // be decoded could never be loaded again. For most types, Problem has already verified this
 // statically. Values with interfaces or recursive types get a depth check and a trial decode.
-func marshalChecked(c Codec, marshal func(any) ([]byte, error), v any) ([]byte, error) {
+func marshalChecked(c Codec, v any) ([]byte, error) {
 	p := reflect.ValueOf(v)
 	if !p.IsValid() || !mayBeDeep(c, p.Type()) {
-		return marshal(v)
+		return marshalUnchecked(c, v)
 	}
 	if err := checkValue(c, p, maxDepth); err != nil {
 		return nil, fmt.Errorf("%s %w", p.Type(), err)
 	}
-	b, err := marshal(v)
+	b, err := marshalUnchecked(c, v)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,17 @@
 //	json.go             JSON for people, and for callers that are not Go programs
 //	fields.go           questions about Go types that depend on no codec
 //
+// These keep a state the same in memory as in its pages:
+//
+//	page.go                  encodes and decodes one page; begin here
+//	layout.go                what a codec may lose of a Go type
+//	annotation.go            what a page stores beside its codec's bytes, and how that is applied
+//	annotate.go              finds the annotation of a value, or refuses the value
+//	unknownannotations.go    preserves the annotations of fields that only a newer program knows
+//	zone.go, typenames.go    the names of time zones; of the types of values in interfaces
+//	scan.go, aliases.go      detect changes in memory; find parts that share memory
+//	rewrite.go               changes a value in memory to what its page has
+//
 // The encodings are stored and sent, so their bytes must never change. Every function that takes a
 // Codec requires a result of [Owned]. Everything is safe for concurrent use.
 package codec

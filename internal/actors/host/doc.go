@@ -25,6 +25,7 @@
 // These store its state:
 //
 //	state.go                                  the fields of a state as pages
+//	settle.go                                 keeps the fields in memory as their pages have them
 //	container.go, pages.go                    a Map, List or Blob, and its pages
 //	header.go, names.go                       the bounds of a List or Blob; the sorted names of entries
 //	migrate.go, migrateidle.go                schema versions; the conversion of idle keys

@@ -18,6 +18,19 @@ func (d *Type) LoadAndMigrate(kept protocol.Pages) (*State, []protocol.Change, e
 	return d.loadAndMigrate(d.anyKey(), kept)
 }
 
+// Activate loads a state as an activation does at a cluster version.
+func (d *Type) Activate(kept protocol.Pages, cluster int) (*State, []protocol.Change, error) {
+	s, changes, err := d.LoadAndMigrate(kept)
+	if err != nil {
+		return nil, nil, err
+	}
+	return s, changes, s.activate(cluster, changes)
+}
+
+func (s *state) Resume(cluster int) error { return s.resume(cluster) }
+
+func (s *state) TakeInto(out []protocol.Change) ([]protocol.Change, error) { return s.takeChanges(out) }
+
 func (s *state) Value() any                       { return s.ptr.Interface() }
 func (s *state) Take() ([]protocol.Change, error) { return s.takeChanges(nil) }
 func (s *state) On(kept protocol.Pages)           { s.rebase(kept) }

@@ -200,6 +200,9 @@ func (i *instance) prepareCommit(ctx *turnCtx, st *state, loadChanges []protocol
 	if len(loadChanges) > 0 { // the handler's changes come last, so that they win
 		x.Changes = append(loadChanges, x.Changes...)
 	}
+	if len(loadChanges) > 0 && i.st != nil && i.d.isReadOnly(e.Method) {
+		i.undo() // the indexes must not see what a query has changed
+	}
 	// Indexes change in the same commit as the state, so that they never disagree with it. That
 	// includes the changes of Migrate and OnActivate.
 	if isWrite || len(loadChanges) > 0 || hostMethodOf(e.Method).updatesIndexes {
@@ -233,9 +236,9 @@ func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *protocol.Execut
 	switch i.loadState {
 	case loaded:
 		i.st.rebase(e.State)
-		return nil, nil
+		return nil, i.resume(e)
 	case loadedUncommitted: // e.State lacks the changes of OnActivate, which queries must see
-		return nil, nil
+		return nil, i.resume(e)
 	}
 	st, out, err := i.load(e)
 	if err != nil {
@@ -271,8 +274,10 @@ func (i *instance) load(e *protocol.Execute) (st *state, changes []protocol.Chan
 		if err = cmp.Or(err, kinds.CheckExpiry(e.State)); err != nil {
 			return err
 		}
-		st, changes, err = i.d.loadAndMigrate(e.Key, e.State)
-		return err
+		if st, changes, err = i.d.loadAndMigrate(e.Key, e.State); err != nil {
+			return err
+		}
+		return st.activate(e.Cluster, changes)
 	})
 	if err != nil {
 		return nil, nil, fmt.Errorf("load %s at stamp %s: %w", e.Key, e.Stamp, err)
@@ -516,6 +521,9 @@ func (i *instance) end(reason string) {
 		return
 	}
 	err := i.protected("OnDeactivate", func() error {
+		if err := i.st.restoreScanned(); err != nil {
+			return err
+		}
 		i.d.OnDeactivate(&i.ctx, i.st.ptr.Interface(), reason)
 		return nil
 	})

@@ -16,9 +16,9 @@ type Pages struct {
 	read          func(name string) ([]byte, bool) // ignores the changes in dirty; nil: not attached to a state
 	each          func(prefix string) []string     // returns the names of the pages that read can return, unsorted
 	codec         codec.Codec
+	page          *codec.Page       // encodes the values with codec; nil for bytes
 	prefix        string            // common to all names
 	merger        *codec.Merger     // preserves unknown fields of the values; nil if they cannot have any
-	elem          reflect.Type      // of the values
 	dirty         map[string][]byte // changed pages by name; nil: removed
 	maximum       int64             // maximum size of the state in bytes; 0: unknown
 	frozen        bool              // a query is running, so nothing may change
@@ -32,15 +32,21 @@ type Pages struct {
 // detachedPages returns in-memory storage for a Map, List or Blob that does not belong to an
 // actor. elem is the type of its values, or nil for bytes.
 func detachedPages(elem reflect.Type) *Pages {
-	c, ok := losslessCodecs.Load(elem)
+	empty, ok := emptyPages.Load(elem)
 	if !ok {
-		c = codec.Lossless(elem)
-		losslessCodecs.Store(elem, c)
+		p := &Pages{codec: codec.Lossless(elem)}
+		if elem != nil {
+			p.page = codec.PageOf(p.codec, elem)
+		}
+		empty, _ = emptyPages.LoadOrStore(elem, p)
 	}
-	return &Pages{codec: c.(codec.Codec)}
+	return empty.(*Pages).detachedLike()
 }
 
-var losslessCodecs sync.Map // of reflect.Type to Codec, because handlers make new containers often
+var emptyPages sync.Map // of reflect.Type to *Pages, because handlers make new containers often
+
+// detachedLike returns empty storage in memory with the encoding of p.
+func (p *Pages) detachedLike() *Pages { return &Pages{codec: p.codec, page: p.page} }
 
 // Field returns the stored name of the state field whose entries p holds.
 func (p *Pages) Field() string { return strings.TrimSuffix(p.prefix, "/") }
@@ -77,7 +83,7 @@ func (p *Pages) Put(name string, b []byte) {
 func (p *Pages) Replace(name string, b []byte) {
 	if p.merger != nil {
 		if old, ok := p.Get(name); ok {
-			b = p.merger.KeepUnknown(p.elem, old, b)
+			b = p.page.KeepUnknown(p.merger, old, b)
 		}
 	}
 	p.Put(name, b)
@@ -133,19 +139,16 @@ func (p *Pages) undo() {
 // handler and undoes its changes. The types of the values were checked when the actor type was
 // defined.
 func (p *Pages) Encode(v any) []byte {
-	b, err := p.codec.Marshal(v)
+	b, err := p.page.Encode(v)
 	if err != nil {
 		Fail("page of %s: %v", p.prefix, err)
-	}
-	if b == nil { // Put would remove the entry
-		b = []byte{}
 	}
 	return b
 }
 
 // Decode decodes a page into the value that v points to. Like Encode, it panics if that fails.
 func (p *Pages) Decode(b []byte, v any) {
-	if err := p.codec.Unmarshal(b, v); err != nil {
+	if err := p.page.Decode(b, v); err != nil {
 		Fail("page of %s: %v", p.prefix, err)
 	}
 }

@@ -231,7 +231,7 @@ func (f *ShownField) showPage(name string, t reflect.Type) (json.RawMessage, err
 func (f *ShownField) decodePage(name string, t reflect.Type) (reflect.Value, error) {
 	v := reflect.New(t)
 	if data, isStored := f.pages[name]; isStored { // a zero value has no page
-		if err := f.d.Codec.Unmarshal(data, v.Interface()); err != nil {
+		if err := f.field.page.Decode(data, v.Interface()); err != nil {
 			return v, fmt.Errorf("type %s: cannot decode page %q of %d bytes: %w", f.d.Name, name, len(data), err)
 		}
 	}

@@ -22,6 +22,8 @@ type field struct {
 	index        []int  // see reflect.Value.FieldByIndex
 	isContainer  bool
 	isComparable bool          // comparing with == detects every change, see codec.IsComparable
+	hasCache     bool          // the state has fields that are not stored, and that may point into this one
+	page         *codec.Page   // encodes it, or a container's values; nil for a Blob
 	merger       *codec.Merger // nil: neither it nor its values can have unknown fields
 	elem         reflect.Type  // of a container's values; nil: bytes
 }
@@ -40,7 +42,12 @@ func (d *Type) makePlan() error {
 	if d.State.Kind() != reflect.Struct {
 		return fmt.Errorf("the state %s is not a struct", d.State)
 	}
-	return d.addFields(d.State, field{}, map[string]string{})
+	err := d.addFields(d.State, field{}, map[string]string{})
+	hasCache := d.hasCache()
+	for i := range d.plan {
+		d.plan[i].hasCache = hasCache
+	}
+	return err
 }
 
 // addFields validates the persisted fields of the struct t, names their pages, and adds them to
@@ -99,6 +106,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 				return fmt.Errorf("field %s of %s cannot be kept: %s; to leave out all of %[1]s, tag it `page:\"-\"`",
 					f.Name, t, why)
 			}
+			x.page = codec.PageOf(d.Codec, pageType)
 			x.merger = codec.MergerOf(d.Codec, pageType)
 		}
 		x.isComparable = !x.isContainer && codec.IsComparable(f.Type)
@@ -162,6 +170,11 @@ type state struct {
 	recent     changeSet       // changes returned by takeChanges that are not in base yet
 	exists     bool            // the key has been written and not deleted
 	noUnknown  map[string]bool // pages that this binary has written and that have no unknown fields
+
+	// fingerprints is indexed like d.plan. It has those of the scanned fields as their pages describe them, or
+	// zero where that is not known. It is nil until a field needs it.
+	fingerprints     []codec.Fingerprint
+	omitsAnnotations bool // the cluster version does not allow them yet
 }
 
 // changeSet is a set of page changes by name. Most actors change only a few pages, so the first few
@@ -247,8 +260,8 @@ func (d *Type) loadInto(ptr reflect.Value, base protocol.Pages, obsolete *[]stri
 	}
 	for i, f := range d.plan {
 		if f.isContainer { // its entries are decoded when they are used
-			s.containers[i] = &Pages{read: s.page, each: s.names, codec: d.Codec, prefix: f.name + "/",
-				merger: f.merger, elem: f.elem}
+			s.containers[i] = &Pages{read: s.page, each: s.names, codec: d.Codec, page: f.page,
+				prefix: f.name + "/", merger: f.merger}
 			attach(s.container(i), s.containers[i])
 			continue
 		}
@@ -288,7 +301,7 @@ func (s *state) decodeField(f field) error {
 	if !ok {
 		return nil
 	}
-	if err := s.d.Codec.Unmarshal(b, v.Addr().Interface()); err != nil {
+	if err := f.page.Decode(b, v.Addr().Interface()); err != nil {
 		return protocol.Errorf(protocol.AppFailed, "type %s: cannot decode page %q of %d bytes as %s: %v",
 			s.d.Name, f.name, len(b), v.Type(), err)
 	}
@@ -341,13 +354,15 @@ func (s *state) names(prefix string) []string {
 // fails, all changes remain pending.
 func (s *state) takeChanges(out []protocol.Change) ([]protocol.Change, error) {
 	s.rewriteReplaced() // first, because it may panic
-	for _, f := range s.d.plan {
+	var inline [maxInlineFields]codec.Fingerprint
+	fingerprints := s.unshareFields(inline[:0])
+	for i, f := range s.d.plan {
 		v := s.ptr.Elem().FieldByIndex(f.index)
-		isUnchanged := f.isComparable && v.Equal(s.last.FieldByIndex(f.index)) // saves encoding it
+		isUnchanged := f.isComparable && v.Equal(s.last.FieldByIndex(f.index)) || s.isStored(i, fingerprints[i])
 		if f.isContainer || isUnchanged {
 			continue
 		}
-		ch, changed, err := s.takeField(f, v)
+		ch, changed, err := s.takeField(f, v, &fingerprints[i])
 		if err != nil {
 			s.noUnknown = nil // it may list pages that will now not be written
 			return nil, err
@@ -365,31 +380,34 @@ func (s *state) takeChanges(out []protocol.Change) ([]protocol.Change, error) {
 	// s.base lacks these changes until rebase, and reads and undo must see them before that.
 	s.recent.add(out)
 	s.last.Set(s.ptr.Elem())
+	for i, fingerprint := range fingerprints {
+		s.setFingerprint(i, fingerprint)
+	}
 	return out, nil
 }
 
 // takeField returns the change that stores the value v of the field f, and reports whether that
-// differs from what is stored.
-func (s *state) takeField(f field, v reflect.Value) (ch protocol.Change, changed bool, err error) {
+// differs from what is stored. It turns v into what the page will be decoded as, and updates its fingerprint.
+func (s *state) takeField(f field, v reflect.Value, fingerprint *codec.Fingerprint) (ch protocol.Change, changed bool, err error) {
 	old, wasStored := s.page(f.name)
 	// During a rolling upgrade, the page may have struct fields that only a newer program knows.
 	// They must survive, even if all known fields are zero. A nil pointer, map or slice drops them.
 	mayHaveUnknown := wasStored && f.merger != nil && !s.noUnknown[f.name]
 	zeroHasFields := v.Kind() == reflect.Struct || v.Kind() == reflect.Array
 	needsMerge := mayHaveUnknown && zeroHasFields
-	if v.IsZero() && !needsMerge { // a zero value has no page
+	if codec.IsZero(v) && !needsMerge { // a zero value has no page
 		return protocol.Change{Name: f.name, Delete: true}, wasStored, nil
 	}
-	b, err := s.d.Codec.Marshal(v.Addr().Interface())
+	b, isRewritten, err := f.page.Settle(v, s.settleOptions(&f))
 	if err != nil {
 		return ch, false, protocol.Errorf(protocol.AppFailed, "type %s: cannot encode field %s: %v", s.d.Name, f.name, err)
 	}
-	if b == nil { // nil would mean that the page is removed
-		b = []byte{}
+	if isRewritten && f.isScanned() {
+		*fingerprint = f.page.Fingerprint(v, nil)
 	}
 	hasUnknown := false
 	if mayHaveUnknown && !bytes.Equal(old, b) {
-		merged := f.merger.KeepUnknown(v.Type(), old, b)
+		merged := f.page.KeepUnknown(f.merger, old, b)
 		hasUnknown = !bytes.Equal(merged, b)
 		if s.noUnknown == nil {
 			s.noUnknown = map[string]bool{}
@@ -398,7 +416,7 @@ func (s *state) takeField(f field, v reflect.Value) (ch protocol.Change, changed
 		b = merged
 	}
 	// Only now is it certain that removing the page loses no unknown field.
-	if v.IsZero() && !hasUnknown {
+	if codec.IsZero(v) && !hasUnknown {
 		return protocol.Change{Name: f.name, Delete: true}, wasStored, nil
 	}
 	return protocol.Change{Name: f.name, Data: b}, !wasStored || !bytes.Equal(old, b), nil
@@ -416,7 +434,7 @@ func (s *state) rewriteReplaced() {
 		if f.isContainer && s.isReplaced(i) {
 			replaced = append(replaced, i)
 			if old := *s.container(i).slot(); old != nil {
-				attach(s.container(i), &Pages{codec: old.codec})
+				attach(s.container(i), old.detachedLike())
 			}
 		}
 	}
@@ -434,6 +452,9 @@ func (s *state) takeContainer(out []protocol.Change, i int) []protocol.Change {
 	p := s.containers[i]
 	for _, n := range slices.Sorted(maps.Keys(p.dirty)) {
 		data := p.dirty[n]
+		if s.omitsAnnotations {
+			data = s.withoutAnnotation(i, n, data)
+		}
 		old, wasStored := s.page(n)
 		staysAbsent := data == nil && !wasStored
 		staysEqual := data != nil && wasStored && bytes.Equal(data, old)
@@ -460,13 +481,9 @@ func (s *state) undo() error {
 			}
 		case f.isComparable:
 			v.Set(s.last.FieldByIndex(f.index))
-		default: // s.last is a shallow copy, so the handler may have changed it too
-			if err := s.decodeField(f); err != nil {
-				return err
-			}
 		}
 	}
-	return nil
+	return s.restoreScanned()
 }
 
 // freeze starts to detect writes to Map, List and Blob fields, for a query, which must not change

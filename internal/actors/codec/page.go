@@ -1,0 +1,186 @@
+package codec
+
+import (
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"reflect"
+)
+
+// Page stores the values of one type in pages: a field of a state, or the entries of a container. Unlike
+// a message, such a value must be the same in memory as after it was decoded. See annotation.
+type Page struct {
+	codec  Codec
+	layout *layout
+	// mayAnnotate is false if a page may begin with any byte. An annotation would also bypass a custom
+	// codec, which may encrypt.
+	mayAnnotate bool
+	hasCache    bool // the value has fields that are not stored
+}
+
+// PageOf returns the Page for values of type t, which Problem has accepted.
+func PageOf(c Codec, t reflect.Type) *Page {
+	base := Base(c)
+	if EncodesNatively(c, t) && deref(t) != timeType {
+		base = nil
+	}
+	isCache := func(_ Codec, _ reflect.Type, f reflect.StructField) string {
+		if f.Tag.Get("page") == "-" || f.Type.Kind() == reflect.Func || f.Type.Kind() == reflect.Chan {
+			return "is not stored"
+		}
+		return ""
+	}
+	return &Page{codec: c, layout: layoutOf(base, t), mayAnnotate: base != nil,
+		hasCache: fieldProblem(base, t, map[reflect.Type]bool{}, isCache) != ""}
+}
+
+// HasCache reports whether values have fields that are not stored, and that last as long as the activation.
+func (p *Page) HasCache() bool { return p.hasCache }
+
+// Decode decodes a page into the zero value that ptr points to.
+func (p *Page) Decode(page []byte, ptr any) error {
+	a, value, err := p.split(page)
+	if err != nil {
+		return err
+	}
+	if err := p.codec.Unmarshal(value, ptr); err != nil || a == nil {
+		return err
+	}
+	return a.apply(p.layout, reflect.ValueOf(ptr).Elem())
+}
+
+func (p *Page) split(page []byte) (*annotation, []byte, error) {
+	if !p.mayAnnotate {
+		return nil, page, nil
+	}
+	return splitPage(page)
+}
+
+// WithoutAnnotation returns a page as cluster version 1 stores it.
+func (p *Page) WithoutAnnotation(page []byte) []byte {
+	if _, value, err := p.split(page); err == nil {
+		return value
+	}
+	return page
+}
+
+// Encode returns the page for the value that ptr points to. It fails if that would be decoded as another
+// value, unless the methods of a type or a custom codec want it so. The result is not nil.
+func (p *Page) Encode(ptr any) ([]byte, error) {
+	e, err := p.encode(reflect.ValueOf(ptr).Elem())
+	return joinPage(e.annotation, e.value), err
+}
+
+// encoded is a value in the parts of its page.
+type encoded struct {
+	value             []byte
+	annotation        *annotation
+	decoded           reflect.Value // from value alone; invalid if it was not needed
+	hasUnportableTime bool
+}
+
+func (p *Page) encode(v reflect.Value) (e encoded, err error) {
+	if e.value, err = p.marshal(v); err != nil || p.layout.isExact && p.mayAnnotate {
+		return e, err
+	}
+	var n annotator
+	if p.mayAnnotate && !EncodesNatively(p.codec, p.layout.t) {
+		if e.annotation, err = n.annotate(p.layout, v, unchanged); !errors.Is(err, errMustDecode) {
+			e.hasUnportableTime = n.hasUnportableTime
+			return e, err
+		}
+	}
+	if e.decoded, err = p.unmarshal(e.value); err != nil || !p.mayAnnotate {
+		return e, err
+	}
+	e.annotation, err = n.annotate(p.layout, v, e.decoded)
+	return e, err
+}
+
+// marshal is like Codec.Marshal, but spares the trial of marshalChecked. encode decodes where that is needed.
+func (p *Page) marshal(v reflect.Value) (b []byte, err error) {
+	ptr := v.Addr()
+	c := p.layout.codec
+	if c == nil || deref(p.layout.t) == timeType {
+		b, err = p.codec.Marshal(ptr.Interface())
+	} else if err = checkValue(c, ptr, maxDepth); err != nil {
+		err = fmt.Errorf("%s %w", ptr.Type(), err)
+	} else {
+		b, err = marshalUnchecked(c, ptr.Interface())
+	}
+	if b == nil { // nil would remove the page
+		b = []byte{}
+	}
+	return b, err
+}
+
+func (p *Page) unmarshal(value []byte) (reflect.Value, error) {
+	ptr := reflect.New(p.layout.t)
+	if err := p.codec.Unmarshal(value, ptr.Interface()); err != nil {
+		return unchanged, fmt.Errorf("%s could not be decoded again: %w", p.layout.t, err)
+	}
+	return ptr.Elem(), nil
+}
+
+// SettleOptions describe the state that a value belongs to.
+type SettleOptions struct {
+	OmitsAnnotations bool // the cluster version does not allow them
+	HasCache         bool // fields that are not stored may point into the value
+}
+
+// Settle is like Encode, but also turns the addressable v into what Decode would return for the page. It
+// reports whether that may have changed v.
+func (p *Page) Settle(v reflect.Value, o SettleOptions) (page []byte, isRewritten bool, err error) {
+	e, err := p.encode(v)
+	if err != nil {
+		return nil, false, err
+	}
+	if o.OmitsAnnotations && e.annotation != nil {
+		e.annotation = nil
+		if !e.decoded.IsValid() {
+			if e.decoded, err = p.unmarshal(e.value); err != nil {
+				return nil, false, err
+			}
+		}
+	}
+	r := rewriter{page: p, isInPlace: o.HasCache}
+	switch {
+	case e.decoded.IsValid():
+		if err := e.annotation.apply(p.layout, e.decoded); err != nil {
+			return nil, false, err
+		}
+		if o.HasCache && p.Fingerprint(v, nil) != 0 { // a custom codec may accept a cycle
+			r.set(v, e.decoded)
+		} else {
+			v.Set(e.decoded)
+		}
+	case e.hasUnportableTime:
+		r.set(v, unchanged)
+	}
+	return joinPage(e.annotation, e.value), e.decoded.IsValid() || e.hasUnportableTime, nil
+}
+
+// Fingerprint returns the fingerprint of the addressable v. It adds the memory that v refers to to aliases,
+// which may be nil.
+func (p *Page) Fingerprint(v reflect.Value, aliases *Aliases) Fingerprint {
+	s := scanner{sum: wordSeed, aliases: aliases}
+	s.scan(p.layout, v)
+	if s.isTooDeep {
+		return 0
+	}
+	if s.isPartial {
+		b, err := p.marshal(v)
+		if err != nil {
+			return 0
+		}
+		s = scanner{sum: maphash.Bytes(bytesSeed, b)}
+		s.scan(p.layout, v) // again, because encoding may have filled a cache in the value
+	}
+	return Fingerprint(s.sum)
+}
+
+// Unshare replaces the parts of the addressable v that aliases has found to be shared with copies. The
+// fingerprint of v must be known.
+func (p *Page) Unshare(v reflect.Value, aliases *Aliases, o SettleOptions) {
+	rewriter{page: p, aliases: aliases, isInPlace: o.HasCache}.set(v, unchanged)
+}
