@@ -56,6 +56,9 @@ const Private MethodOption = 1
 //
 // If f returns an error or panics, its changes to persisted fields are undone. Other fields keep
 // their changes.
+//
+// f is not called for a message that sets a field which Req lacks. The call fails with rpc.ErrUnavailable
+// while another member may have that field, and otherwise with rpc.ErrRejected.
 func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error),
 	opts ...MethodOption) *Method[Req, Resp] {
 	return define(t, name, false, f, opts...)
@@ -104,14 +107,14 @@ func define[S, Req, Resp any](t *Type[S], name string, readOnly bool, f func(con
 	m := describe[Req, Resp](t.d, name, readOnly, opts)
 	m.Typed, m.Handle = out, func(ctx context.Context, state any, body []byte) (_ []byte, err error) {
 		x := &exchange[Req, Resp]{}
-		if err = t.d.Decode(body, &x.req); err != nil {
+		if err = m.Decode(ctx, body, &x.req); err != nil {
 			return nil, err
 		}
 		x.resp, err = f(ctx, state.(*S), x.req)
 		if err != nil {
 			return nil, err
 		}
-		return t.d.Encode(&x.resp)
+		return m.EncodeAnswer(ctx, &x.resp)
 	}
 	out.m, out.methodRef = t.d.Define(m, f != nil), m.Ref()
 	return out
@@ -158,7 +161,7 @@ func (m *Method[Req, Resp]) Name() string { return m.m.Name }
 // the answer of a write cannot be decoded, the error matches rpc.ErrUnknownOutcome.
 func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Req, opts ...rpc.Option) (Resp, error) {
 	x := &exchange[Req, Resp]{req: req}
-	body, err := m.m.Type().Encode(&x.req)
+	body, err := m.m.Encode(&x.req)
 	if err != nil {
 		return x.resp, err
 	}
@@ -171,7 +174,7 @@ func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Re
 // Tell sends the message and does not wait for it to run. An error means that it was not sent. The
 // message is delivered at most once.
 func (m *Method[Req, Resp]) Tell(ctx context.Context, a Asker, key string, req Req) error {
-	body, err := m.m.Type().Encode(&req)
+	body, err := m.m.Encode(&req)
 	if err == nil {
 		c := m.m.Call(key, body)
 		c.OneWay = true
@@ -183,7 +186,7 @@ func (m *Method[Req, Resp]) Tell(ctx context.Context, a Asker, key string, req R
 // Request builds the encoded call of this method for a key, without sending it. Send the result
 // with Asker.Invoke or Asker.Tell.
 func (m *Method[Req, Resp]) Request(key string, req Req) (rpc.Request, error) {
-	body, err := m.m.Type().Encode(&req)
+	body, err := m.m.Encode(&req)
 	c := m.m.Call(key, body)
 	return rpc.Request{Type: c.Key.Type, Key: key, Method: c.Method, Body: body, ReadOnly: c.ReadOnly, ReadLocal: c.ReadLocal}, err
 }

@@ -55,8 +55,7 @@ type Option func(Request) Request
 // period, 24 hours by default, a repeat returns the first outcome, an error of the handler included. With
 // another method or message, the error is ErrKeyReused. So the message must not contain anything that
 // differs between attempts, such as the time. A repeat may come from another version of the
-// program. If that declares the type of the message differently, only the method is compared. Invoke
-// always compares the bytes of Request.Body.
+// program. Only the fields that are set are compared, so its type of the message may have more or fewer others.
 //
 // ErrUnavailable, ErrOverloaded and a HandlerError with IsNotFinal are no outcomes, so a repeat runs.
 // A call that has failed with ErrUnknownOutcome may still run later. Repeat it to get its outcome.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
 	"strconv"
 	"strings"
@@ -64,6 +65,7 @@ const (
 // Several events may share one turn and one commit. If f fails for one of them, the changes for all are undone,
 // and the earlier ones are handled again. An event that fails is retried without limit, with pauses of up to 5
 // minutes. Later events of its partition wait. Topic.Describe shows the error, and Seek skips the event.
+// An event that sets a field which the subscriber's program lacks fails in the same way, without a call of f.
 // An event that kills its process 3 times is not retried until Seek is called.
 //
 // Interceptors see the method topic:NAME.
@@ -97,10 +99,14 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 	if err != nil {
 		return nil, err
 	}
+	droppedAt, dropped := t.d.firstDropped(batches, next)
 	var began time.Time
 	for e, err := range (reader[T]{definition: t.d, decode: t.decode}).events(partition, batches, next, next+count) {
 		if began.IsZero() { // decoding a large batch must not use up the time
 			began = time.Now()
+		}
+		if err == nil && e.Offset == droppedAt {
+			err = dropped
 		}
 		if err == nil {
 			err = handle(e)
@@ -115,6 +121,21 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 		}
 	}
 	return binenc.AppendNumber(nil, next), nil
+}
+
+// firstDropped returns the offset of the first event from next on that sets a field which this program
+// lacks, and the error for it. Otherwise the offset is noEnd.
+func (d *definition) firstDropped(batches []batch, next uint64) (uint64, error) {
+	if d.publish == nil { // the events of a change feed are states, which Migrate converts
+		return noEnd, nil
+	}
+	for _, b := range batches {
+		if i, path := d.publish.Fields().DroppedInList(b.Records, int(max(next, b.Offset)-b.Offset)); path != "" {
+			return b.Offset + uint64(i), fmt.Errorf("the event sets the field %.128q, which this member's program lacks; "+
+				"it waits for a program with that field", path)
+		}
+	}
+	return noEnd, nil
 }
 
 // Subscribe makes the actor with a key get the events of all partitions, beginning with the oldest that are

@@ -202,14 +202,16 @@ func (t *Topic[T]) Publish(ctx context.Context, key string, value T) error {
 // If a partition cannot move its events into segments fast enough, or is full, PublishBatch waits. After 5 s, it
 // fails with rpc.ErrOverloaded.
 func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts ...rpc.Option) error {
-	return t.publishBatch(ctx, a, records, opts, nil)
+	return publishBatch(ctx, t.d, a, records, opts, func(part []Record[T]) (calls.Call, error) {
+		body, err := t.d.publish.Encode(&part)
+		return t.d.publish.Call("", body), err
+	})
 }
 
-// publishBatch implements PublishBatch. If decodeErr is not nil, the records could not be decoded from
-// JSON, and the call can only repeat an earlier one.
-func (t *Topic[T]) publishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts []rpc.Option,
-	decodeErr error) error {
-	d := t.d
+// publishBatch implements PublishBatch. newCall returns the call for the records of one partition, without
+// its key.
+func publishBatch[T any](ctx context.Context, d *definition, a actor.Asker, records []Record[T], opts []rpc.Option,
+	newCall func([]Record[T]) (calls.Call, error)) error {
 	if d.publish == nil {
 		return d.errIsFeed()
 	}
@@ -217,23 +219,23 @@ func (t *Topic[T]) publishBatch(ctx context.Context, a actor.Asker, records []Re
 	for _, r := range records {
 		parts[d.partitionOf(r.Key)] = append(parts[d.partitionOf(r.Key)], r)
 	}
-	bodies := make([][]byte, d.Partitions)
+	all := make([]calls.Call, d.Partitions)
 	var err error
 	// All parts are checked before any is sent, so that an invalid one leaves nothing published.
 	for n, part := range parts {
-		bodies[n], err = d.typ.Encode(&part)
-		if err = cmp.Or(err, checkBatch(bodies[n], len(part))); err != nil {
+		all[n], err = newCall(part)
+		if err = cmp.Or(err, checkBatch(all[n].Body, len(part))); err != nil {
 			return d.rejected("publish", err.Error())
 		}
 	}
 	var isPartial atomic.Bool
 	err = d.forEach(func(n int, key string) error {
-		if bodies[n] == nil {
+		if parts[n] == nil {
 			return nil
 		}
-		c := d.publish.Call(key, bodies[n])
+		c := all[n]
+		c.Key.Name = key
 		c.Apply(opts)
-		c.IsRepeatOnly = decodeErr != nil
 		err := d.append(ctx, a, c)
 		// This includes success. The error of another partition must then not claim that nothing
 		// changed.

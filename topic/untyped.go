@@ -53,14 +53,21 @@ func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Rec
 				t.Name(), i, schema.Explain(err, reflect.TypeFor[T]()))
 		}
 	}
+	if decodeErr == nil {
+		return t.PublishBatch(ctx, a, typed, opts...)
+	}
 	var c calls.Call
-	c.Apply(opts)
-	if decodeErr != nil && c.IdempotencyKey == "" {
+	if c.Apply(opts); c.IdempotencyKey == "" {
 		return decodeErr
 	}
 	// Even records that this program refuses may repeat a call that another version has run.
-	err := t.publishBatch(ctx, a, typed, opts, decodeErr)
-	if decodeErr != nil && calls.AppCode(err) == protocol.AppBadBody {
+	err := publishBatch(ctx, t.d, a, records, opts, func(part []Record[json.RawMessage]) (calls.Call, error) {
+		text, err := json.Marshal(part)
+		repeat := t.d.publish.Call("", t.d.publish.Fields().FromOtherJSON(text))
+		repeat.IsRepeatOnly = true
+		return repeat, err
+	})
+	if calls.AppCode(err) == protocol.AppBadBody {
 		return decodeErr
 	}
 	return err

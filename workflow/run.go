@@ -100,7 +100,7 @@ func (t *turn) start(input string) error {
 			return err
 		}
 		// ContinueAsNew replaces Input, and a repeated start must still match.
-		if !t.def.isSameInput(cmp.Or(t.FirstInput, t.Input), input) {
+		if !t.def.start.IsSameMessage([]byte(cmp.Or(t.FirstInput, t.Input)), []byte(input)) {
 			return ErrConflict
 		}
 		// Once anybody else has started the run too, it must outlive its last parent.

@@ -86,7 +86,7 @@ func (s Signal[T]) Deliver(ctx context.Context, a actor.Asker, w AnyWorkflow, id
 func (s Signal[T]) Into(value *T) Case {
 	return waitCase{signal: s, receive: func(x *replay, name string, taken *step) {
 		var v T // decoding into *value would merge the two
-		x.decodeOrPause(x.def.typ, name, taken.Result.Value, &v)
+		x.decodeSignal(s, name, taken, &v)
 		if value != nil {
 			*value = v
 		}
@@ -115,9 +115,17 @@ func (u Update[T, A]) Ask(ctx context.Context, a actor.Asker, w AnyWorkflow, id 
 func (u Update[T, A]) Into(request **Request[T, A]) Case {
 	return waitCase{signal: u, receive: func(x *replay, name string, taken *step) {
 		r := &Request[T, A]{x: x, step: name, number: taken.SignalNumber}
-		x.decodeOrPause(x.def.typ, name, taken.Result.Value, &r.Value)
+		x.decodeSignal(u, name, taken, &r.Value)
 		*request = r
 	}}
+}
+
+// decodeSignal decodes the value of a signal that the named step has taken into v. It pauses the run if that
+// would drop a field: the run may have moved from a member with a newer program.
+func (x *replay) decodeSignal(s AnySignal, name string, taken *step, v any) {
+	if err := x.def.signals[s.Name()].send.Decode(context.Background(), []byte(taken.Result.Value), v); err != nil {
+		x.pause("the result of step %q: %v; restore its type, or give the step a new name", name, err)
+	}
 }
 
 // Request is an Update that a run has taken, and whose sender waits.

@@ -72,12 +72,11 @@ type typeRef = host.Ref
 // definition is the part of a Workflow that does not depend on its input and output types.
 type definition struct {
 	Options
-	typ         *host.Type
-	function    func(ctx Context, input string) ending
-	isSameInput func(a, b string) bool
-	output      reflect.Type
-	signals     map[string]*signalMethods
-	undoFuncs   map[string]*undoFunc
+	typ       *host.Type
+	function  func(ctx Context, input string) ending
+	output    reflect.Type
+	signals   map[string]*signalMethods
+	undoFuncs map[string]*undoFunc
 
 	start, timer, reply *host.Method
 }
@@ -107,7 +106,6 @@ func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o
 		d.typ.Fail("the workflow has no function")
 	}
 	d.function = adapt(f)
-	d.isSameInput = isSame[In]
 	d.output = reflect.TypeFor[Out]()
 
 	w := &Workflow[In, Out]{typeRef: d.typ.Ref(), def: d, typ: typ}
@@ -178,7 +176,7 @@ func newDefinition(typ *actor.Type[state], o Options) *definition {
 }
 
 // handleEncoded defines a method of a run whose handler f gets the message still encoded, as it
-// was sent. So a member also stores the fields that only a later program knows.
+// was sent. So a run stores it without encoding it again.
 func handleEncoded[Req, Resp any](d *definition, typ *actor.Type[state], name string,
 	f func(context.Context, *state, string) (Resp, error)) *actor.Method[Req, Resp] {
 	type bodyKey struct{}
@@ -197,18 +195,12 @@ func handleEncoded[Req, Resp any](d *definition, typ *actor.Type[state], name st
 	return typed
 }
 
-// isSame reports whether two encoded values are equal as a T. Programs with other fields encode them differently.
-func isSame[T any](a, b string) bool {
-	var x, y T
-	return a == b || actor.CBOR.Unmarshal([]byte(a), &x) == nil && actor.CBOR.Unmarshal([]byte(b), &y) == nil && reflect.DeepEqual(x, y)
-}
-
 // adapt turns a typed workflow function into one that takes an encoded input and returns an
 // encoded outcome.
 func adapt[In, Out any](f func(Context, In) (Out, error)) func(Context, string) ending {
 	return func(ctx Context, input string) ending {
 		var in In
-		if err := ctx.x.def.typ.Decode([]byte(input), &in); err != nil {
+		if err := ctx.x.def.start.Decode(context.Background(), []byte(input), &in); err != nil {
 			ctx.x.pause("the input: %v; restore its type", err)
 		}
 		out, err := f(ctx, in)
@@ -217,7 +209,8 @@ func adapt[In, Out any](f func(Context, In) (Out, error)) func(Context, string) 
 			if !ok {
 				ctx.x.pause("ContinueAsNew got a %T, and the workflow takes a %T", next.input, in)
 			}
-			return ending{result: result{Value: ctx.x.encodeOrPause("the input of ContinueAsNew", in)}, continuesAsNew: true}
+			body := ctx.x.def.start.Fields().Mark([]byte(ctx.x.encodeOrPause("the input of ContinueAsNew", in)))
+			return ending{result: result{Value: string(body)}, continuesAsNew: true}
 		}
 		if err != nil {
 			for parent := range ctx.x.parentTypes {

@@ -623,7 +623,7 @@ func TestRunsEndAfterDiscardAndCancel(t *testing.T) {
 	}, w)
 }
 
-// A member keeps the fields of an input that it does not know, and a start with an added field is a repeat.
+// A member refuses an input with a field that it does not know, and a start with an unset new field is a repeat.
 func TestInputGainsAField(t *testing.T) {
 	type before struct{ A int }
 	type after struct{ A, B int }
@@ -636,12 +636,13 @@ func TestInputGainsAField(t *testing.T) {
 	o := chainmailtest.Options{Members: 1, Durable: true,
 		Config: func(_ int, c *chainmail.Config) { c.Types = []actor.Registered{deployed} }}
 	run(t, o, func(t *testing.T, c cluster, _ *world) {
-		must(0, errors.Join(older.Start(t.Context(), c, "1", before{1}), newer.Start(t.Context(), c, "2", after{1, 2})))
+		must(0, older.Start(t.Context(), c, "1", before{1}))
+		want(t, "unknown field", errors.Is(newer.Start(t.Context(), c, "2", after{1, 2}), rpc.ErrRejected), true)
 		c.Skip(0)
 		deployed = newer
 		c.Restart(0)
 		c.Skip(day)
 		want(t, "repeated start", must(newer.Run(t.Context(), c, "1", after{A: 1})), 0)
-		want(t, "unknown field", must(newer.Result(t.Context(), c, "2")), 2)
+		want(t, "known field", must(newer.Run(t.Context(), c, "2", after{1, 2})), 2)
 	})
 }

@@ -32,7 +32,7 @@ func bankWithMessage[Payment any]() ([]actor.Registered, *actor.Method[Payment, 
 func TestRepeatIsRecognizedByEveryProgram(t *testing.T) {
 	type (
 		plain   struct{ Cents int }
-		withFee struct{ Cents, Fee int }
+		withFee struct{ Cents, Fee, Tip int }
 		withTip struct{ Tip, Cents int }
 	)
 	oldTypes, payOld := bankWithMessage[plain]()
@@ -51,7 +51,14 @@ func TestRepeatIsRecognizedByEveryProgram(t *testing.T) {
 			defer api.Close()
 			routes[i].Handle("/v1/", api)
 		}
-		for path, format := range map[string]string{"/v1/actors/bank/alice/pay": "%s", "/pay/bob": "%s",
+		var tipped []string // only an owner with the field runs a call that sets it
+		for i := 0; len(tipped) < 2; i++ {
+			if at, _ := c.Node(tip).Admin().Locate("bank", fmt.Sprint(i)); at.Owner == c.Node(tip).ID() {
+				tipped = append(tipped, fmt.Sprint(i))
+			}
+		}
+		alice, bob := tipped[0], tipped[1]
+		for path, format := range map[string]string{"/v1/actors/bank/" + alice + "/pay": "%s", "/pay/" + bob: "%s",
 			"/v1/topics/payments/publish": `[{"key":"k","value":%s}]`} {
 			answers := map[string]string{}
 			for _, x := range []struct {
@@ -62,7 +69,10 @@ func TestRepeatIsRecognizedByEveryProgram(t *testing.T) {
 				{old, "a", `{"Cents":5}`, 200},
 				{tip, "a", `{"Cents":5}`, 200},
 				{tip, "a", `{"Tip":0, "Cents":5}`, 200},
-				{tip, "a", `{"Cents":6}`, 200}, // another program's bytes say nothing
+				{tip, "a", `{"Cents":6}`, 409},
+				{tip, "a", `{"Cents":5,"Tip":1}`, 409},
+				{old, "a", `{"Tip":0, "Cents":5}`, 200},
+				{old, "a", `{"Cents":"5"}`, 409},
 				{old, "a", `{ "Cents": 5 }`, 200},
 				{old, "a", `{"Cents":6}`, 409},
 				{old, `"a"`, `{"Cents":6}`, 409},
@@ -70,6 +80,9 @@ func TestRepeatIsRecognizedByEveryProgram(t *testing.T) {
 				{old, "b", `{"Cents":5,"Tip":1}`, 400},
 				{tip, "b", `{"Cents":5,"Tip":1}`, 200},
 				{old, "b", `{"Cents":5,"Tip":1}`, 200},
+				{old, "b", `{"cents":5,"tip":1}`, 200},
+				{old, "b", `{"Cents":5,"Tip":2}`, 409},
+				{old, "b", `{"Cents":5}`, 409},
 				{tip, "b", `{"Cents":5,"Tip":2}`, 409},
 				{tip, "b", `{"Cents":5}`, 409},
 			} {
@@ -88,10 +101,10 @@ func TestRepeatIsRecognizedByEveryProgram(t *testing.T) {
 		}
 		client, once := c.Client(), rpc.WithIdempotencyKey("b")
 		_, payFee := bankWithMessage[withFee]()
-		if n, err := payFee.Ask(t.Context(), client, "alice", withFee{Cents: 5, Fee: 1}, once); n != 2 || err != nil {
+		if n, err := payFee.Ask(t.Context(), client, alice, withFee{Cents: 5, Tip: 1}, once); n != 2 || err != nil {
 			t.Errorf("a repeat from a Go client: got %d, %v, want 2", n, err)
 		}
-		_, err := payTip.Ask(t.Context(), client, "alice", withTip{Cents: 5}, once)
+		_, err := payTip.Ask(t.Context(), client, alice, withTip{Cents: 5}, once)
 		if !errors.Is(err, rpc.ErrKeyReused) {
 			t.Errorf("another tip from a Go client: got %v, want ErrKeyReused", err)
 		}

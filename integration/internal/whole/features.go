@@ -43,7 +43,8 @@ type program struct {
 func (w *world) featureTypes(p program) []actor.Registered {
 	return append(indexedPrograms[p.schema].types(), lock.Type, queue.Type, senders, callLogs, accounts,
 		childWorkflow, stepLimit, sagas[p.schema],
-		versionedPrograms[p.schema].typ, w.idempotentProgram(p.schema).typ, p.release.program().typ)
+		versionedPrograms[p.schema].typ, w.idempotentProgram(p.schema).typ, p.release.program().typ,
+		w.basketType(p.schema))
 }
 
 // runFeatures runs the steps, and the workers until all faults have ended. Then it checks the
@@ -76,6 +77,7 @@ func (w *world) runFeatures() bool {
 		workers = append(workers, x)
 		load.start(x.run)
 	}
+	load.start(f.sendBaskets)
 	f.startConditionalLoad()
 	defer func() { f.conditional.tasks.stop() }()
 

@@ -50,7 +50,7 @@ type idempotentProgram struct {
 	count   func(ctx context.Context, a actor.Asker, key string, value int, once rpc.Option) (receipt, error)
 }
 
-// The versions of the message. Any two differ in added, removed or reordered fields.
+// The versions of the message. They differ in fields that are not set; fields.go sets some.
 type (
 	baseMessage      struct{ Value int }
 	prependedMessage struct{ Extra, Value int }
@@ -66,13 +66,13 @@ type (
 
 var idempotentPrograms = [...]idempotentProgram{
 	newIdempotentProgram(func(n int) baseMessage { return baseMessage{n} }),
-	newIdempotentProgram(func(n int) prependedMessage { return prependedMessage{n % 2, n} }),
-	newIdempotentProgram(func(n int) appendedMessage { return appendedMessage{n, "thanks"} }),
+	newIdempotentProgram(func(n int) prependedMessage { return prependedMessage{Value: n} }),
+	newIdempotentProgram(func(n int) appendedMessage { return appendedMessage{Value: n} }),
 	newIdempotentProgram(func(n int) nestedMessage[baseMessage] {
 		return nestedMessage[baseMessage]{[]baseMessage{{n}}, n}
 	}),
 	newIdempotentProgram(func(n int) nestedMessage[prependedMessage] {
-		return nestedMessage[prependedMessage]{[]prependedMessage{{1, n}}, n}
+		return nestedMessage[prependedMessage]{[]prependedMessage{{Value: n}}, n}
 	}),
 }
 
@@ -94,7 +94,7 @@ func newIdempotentProgram[M any](message func(value int) M) idempotentProgram {
 // A rollout may add fields or remove some. With both, the later program would be refused.
 func (w *world) idempotentProgram(schema int) idempotentProgram {
 	r := rand.New(rand.NewPCG(w.script.Seed, 5))
-	pair := pick(r, [2]int{0, 1}, [2]int{0, 2}, [2]int{0, 3}, [2]int{0, 4}, [2]int{3, 4})
+	pair := pick(r, [2]int{0, 1}, [2]int{0, 2}, [2]int{3, 4})
 	return idempotentPrograms[pair[(schema+r.IntN(2))%2]]
 }
 
@@ -102,21 +102,19 @@ func (w *world) idempotentProgram(schema int) idempotentProgram {
 type keyedCall struct {
 	id     string
 	value  int
-	schema int  // of the program that has made it first
 	isHTTP bool // otherwise a Go caller sends it
 	began  phase
 	number int // of its first receipt; 0 until it has one
 }
 
 // repeatCall makes a new call, and repeats one. The repeat must get the first answer, whichever programs the
-// caller and the member have, and wherever the outcome is by now. The program of the first call must not
-// be able to use its idempotency key for another value.
+// caller and the member have, and wherever the outcome is by now. No program must be able to use its
+// idempotency key for another value.
 func (w *worker) repeatCall(n *chainmail.Node) {
 	w.n++
-	s := &keyedCall{id: fmt.Sprint("call", w.n), value: w.n, schema: w.rnd.IntN(2), isHTTP: w.rnd.IntN(2) == 0,
-		began: w.f.phase()}
+	s := &keyedCall{id: fmt.Sprint("call", w.n), value: w.n, isHTTP: w.rnd.IntN(2) == 0, began: w.f.phase()}
 	var err error
-	s.number, err = w.sendKeyedCall(n, s, s.schema)
+	s.number, err = w.sendKeyedCall(n, s, w.rnd.IntN(2))
 	if err == nil {
 		w.keyedCalls = append(w.keyedCalls, s)
 	}
@@ -124,20 +122,14 @@ func (w *worker) repeatCall(n *chainmail.Node) {
 		return
 	}
 	s = pick(w.rnd, w.keyedCalls...)
-	schema := s.schema // an HTTP caller repeats its text
-	if !s.isHTTP {
-		schema = w.rnd.IntN(2)
-	}
-	number, err := w.sendKeyedCall(n, s, schema)
+	number, err := w.sendKeyedCall(n, s, w.rnd.IntN(2))
 	isWrong := err == nil && number != s.number || errors.Is(err, rpc.ErrRejected)
 	if isWrong && !w.f.lostSince(s.began) {
 		w.f.found.add("repeated", "the repeat of %s of idempotent/%s: got %d, %v, want %d",
 			s.id, w.key, number, err, s.number)
 	}
-	if s.isHTTP { // any member's program may have encoded it
-		return
-	}
-	if _, err := w.sendKeyedCall(n, &keyedCall{id: s.id, value: -s.value}, s.schema); err == nil && !w.f.lostSince(s.began) {
+	other := &keyedCall{id: s.id, value: -s.value, isHTTP: w.rnd.IntN(2) == 0}
+	if _, err := w.sendKeyedCall(n, other, w.rnd.IntN(2)); err == nil && !w.f.lostSince(s.began) {
 		w.f.found.add("repeated", "%s of idempotent/%s was accepted with another value", s.id, w.key)
 	}
 }

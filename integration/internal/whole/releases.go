@@ -17,7 +17,7 @@ const userType = "user"
 type release struct {
 	schema     int       // versions 0 and 1 store the number as an int, and later ones as a string
 	extraIndex indexKind // a second index of the numbers
-	hasNote    bool      // the messages have one more field
+	hasNote    bool      // the messages have one more field, which is not set
 }
 
 type indexKind int
@@ -73,7 +73,7 @@ func (r release) program() userProgram {
 
 func programWithState[N any](r release, store func(int) N) userProgram {
 	if r.hasNote {
-		return newUserProgram(r, store, func(n int) notedMessage { return notedMessage{"hello", n} },
+		return newUserProgram(r, store, func(n int) notedMessage { return notedMessage{Number: n} },
 			func(m notedMessage) int { return m.Number })
 	}
 	return newUserProgram(r, store, func(n int) setMessage { return setMessage{n} }, func(m setMessage) int { return m.Number })

@@ -112,6 +112,8 @@ func NewView(p *membership.Placement) (*View, error) {
 	}
 	v := &View{Of: p, Seen: Seen{p.Revision, membership.Digest(q)}}
 	q.Revision = p.Revision
+	// A client of version 0.1.0 would compute another digest. So clients learn of this with the next change.
+	q.ClusterVersion = p.ClusterVersion
 	var err error
 	v.Body, err = json.Marshal(q)
 	return v, err

@@ -9,6 +9,10 @@
 //	lostfields.go       finds fields that would silently become zero
 //	depth.go            checks values with interfaces or recursive types each time they are encoded
 //	unknownfields.go    preserves fields that only a newer program knows, and detects renamed ones
+//	message.go          finds the set fields of a message, whichever program has encoded it
+//	messagejson.go      the same for JSON with fields that this program lacks
+//	outline.go          where the encoding of a type has fields, and which of them are set
+//	syntax.go           takes CBOR and JSON apart without decoding them
 //	json.go             JSON for people, and for callers that are not Go programs
 //	fields.go           questions about Go types that depend on no codec
 //

@@ -62,11 +62,12 @@ func CompleteRecord(state protocol.Pages, appCode uint16, text string, body []by
 	return []protocol.Change{{Name: recordPage, Data: o}, due.Expiry{At: expiresAt}.Change()}
 }
 
-// isImportRepeatedBy is the rule for repeats of an imported Outcome. The bytes must be equal, because the
-// type of its message is not known.
-func (first callHash) isImportRepeatedBy(q *protocol.Request) bool {
-	return first.method == binary.BigEndian.Uint64(hashOfFormat7(q.Method, q.TTL.String())) &&
-		first.body == binary.BigEndian.Uint64(hashOfFormat7(string(q.Body))) && !q.IsRepeatOnly
+func hashImportedMethod(q *protocol.Request) uint64 {
+	return binary.BigEndian.Uint64(hashOfFormat7(q.Method, q.TTL.String()))
+}
+
+func hashImportedBody(body []byte) uint64 {
+	return binary.BigEndian.Uint64(hashOfFormat7(string(body)))
 }
 
 func hashOfFormat7(parts ...string) []byte {

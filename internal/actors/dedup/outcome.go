@@ -55,14 +55,14 @@ func hashName(data []byte) string {
 }
 
 // NewOutcome returns the Outcome of the call e, which has run with the result x. It expires after retention.
-func NewOutcome(e *protocol.Execute, x *protocol.Executed, now due.Wall, retention time.Duration) Outcome {
+func NewOutcome(e *protocol.Execute, m Message, x *protocol.Executed, now due.Wall, retention time.Duration) Outcome {
 	const stampAndLengths = 48
 	expiresAt := now.Add(retention)
 	b := make([]byte, 0, lifetimeBytes+callHashBytes+stampAndLengths+len(x.Text)+len(x.Body))
 	b = expiresAt.Add(retention / removalsPerRetention).Append(b)
 	b = expiresAt.Append(b)
-	call := hashCall(&e.Request)
-	for _, n := range [...]uint64{call.method, call.messageType, call.body} {
+	call := hashCall(e, m)
+	for _, n := range [...]uint64{call.method, call.fields, call.body} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
 	return AppendResult(b, e.Next, x)
@@ -90,11 +90,11 @@ func (o Outcome) ExpiresAt() due.Wall {
 
 // Repeat returns the answer to e, a call with the same idempotency key: the first result, or
 // protocol.AppKeyReused if e asks for something else. The answer has the first call's stamp.
-func (o Outcome) Repeat(e *protocol.Execute) *protocol.Executed {
+func (o Outcome) Repeat(e *protocol.Execute, m Message) *protocol.Executed {
 	r := binenc.NewReader(o)
 	r.Take(lifetimeBytes)
 	fixed := func() uint64 { return uint64(due.WallIn(r.Take(8))) }
-	first := callHash{method: fixed(), messageType: fixed(), body: fixed()}
+	first := callHash{method: fixed(), fields: fixed(), body: fixed()}
 	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
 	x.Stamp.Epoch.Version = r.Number()
 	x.Stamp.Epoch.Number = r.Number()
@@ -107,7 +107,7 @@ func (o Outcome) Repeat(e *protocol.Execute) *protocol.Executed {
 		x.AppCode = protocol.AppUnknown
 		x.Text = fmt.Sprintf("the outcome of idempotency key %q of %s cannot be decoded; read what the call changes",
 			e.IdempotencyKey, e.Key)
-	case !first.isRepeatedBy(&e.Request):
+	case !first.isRepeatedBy(&e.Request, m):
 		x.AppCode = protocol.AppKeyReused
 		x.Text = fmt.Sprintf("idempotency key %q of %s was already used for another method or body, which may have "+
 			"taken effect; this call of %s was not run; use a new key only if it is a new request",
@@ -119,36 +119,6 @@ func (o Outcome) Repeat(e *protocol.Execute) *protocol.Executed {
 		x.Body = bytes.Clone(body) // the caller may modify it
 	}
 	return x
-}
-
-// callHash identifies what a call asks for, so that an idempotency key cannot be used for something else.
-type callHash struct {
-	method      uint64 // with the TTL
-	messageType uint64 // see protocol.Request
-	body        uint64
-}
-
-func hashCall(q *protocol.Request) callHash {
-	hash := func(data []byte) uint64 {
-		sum := sha256.Sum256(data)
-		return binary.BigEndian.Uint64(sum[:])
-	}
-	var buffer [64]byte
-	method := append(binary.BigEndian.AppendUint64(buffer[:0], uint64(q.TTL)), q.Method...)
-	return callHash{method: hash(method), messageType: q.MessageType, body: hash(q.Body)}
-}
-
-// isRepeatedBy is the rule for repeats. The method must be the same. If the message's type is the same too,
-// or is not known, the bytes must be equal. Otherwise another version of the program has sent the call.
-// It may encode the same message differently, so the bytes are not compared.
-func (first callHash) isRepeatedBy(q *protocol.Request) bool {
-	if first.messageType == ImportedMessageType {
-		return first.isImportRepeatedBy(q)
-	}
-	this := hashCall(q)
-	isOtherVersion := this.messageType != first.messageType && this.messageType != 0 && first.messageType != 0
-	isSameMessage := this.body == first.body && !q.IsRepeatOnly
-	return this.method == first.method && (isOtherVersion || isSameMessage)
 }
 
 // ExpireOutcomes returns the changes that remove a key's expired outcomes. The key is woken for that some

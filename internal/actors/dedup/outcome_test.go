@@ -19,7 +19,7 @@ var (
 	firstRun  = protocol.Execute{Request: firstCall,
 		Next: protocol.Stamp{Epoch: protocol.Epoch{Version: 2, Number: 3, Member: "m"}, Seq: 4}}
 	firstResult  = protocol.Executed{AppCode: 1000, Text: "no", Body: []byte{9}, HasSideEffects: true, Stamp: firstRun.Next}
-	firstOutcome = NewOutcome(&firstRun, &firstResult, 100, 80)
+	firstOutcome = NewOutcome(&firstRun, nil, &firstResult, 100, 80)
 )
 
 func TestOutcomeFormat(t *testing.T) {
@@ -27,11 +27,11 @@ func TestOutcomeFormat(t *testing.T) {
 	if got := hex.EncodeToString(firstOutcome); got != golden {
 		t.Errorf("got %s, want %s", got, golden)
 	}
-	if got := firstOutcome.Repeat(&firstRun); !reflect.DeepEqual(*got, firstResult) {
+	if got := firstOutcome.Repeat(&firstRun, nil); !reflect.DeepEqual(*got, firstResult) {
 		t.Errorf("got %+v, want %+v", got, firstResult)
 	}
 	for n := range len(firstOutcome) {
-		if got := firstOutcome[:n].Repeat(&firstRun); got.AppCode != protocol.AppUnknown {
+		if got := firstOutcome[:n].Repeat(&firstRun, nil); got.AppCode != protocol.AppUnknown {
 			t.Errorf("%d bytes: got %+v, want an unknown outcome", n, got)
 		}
 	}
@@ -47,15 +47,16 @@ func TestRuleForRepeats(t *testing.T) {
 		{"other bytes", func(q *protocol.Request) { q.Body = nil }, false},
 		{"another method", func(q *protocol.Request) { q.Method = "refund" }, false},
 		{"another TTL", func(q *protocol.Request) { q.TTL = 1 }, false},
-		{"undecodable", func(q *protocol.Request) { q.IsRepeatOnly = true }, false},
+		{"only a repeat", func(q *protocol.Request) { q.IsRepeatOnly = true }, true},
 		{"no type", func(q *protocol.Request) { q.MessageType = 0 }, true},
 		{"no type, other bytes", func(q *protocol.Request) { *q = protocol.Request{Method: "pay"} }, false},
-		{"another version", func(q *protocol.Request) { *q = protocol.Request{Method: "pay", MessageType: 2, IsRepeatOnly: true} }, true},
+		{"another version", func(q *protocol.Request) { q.MessageType = 2 }, true},
+		{"another version, other bytes", func(q *protocol.Request) { *q = protocol.Request{Method: "pay", MessageType: 2} }, false},
 		{"another version and method", func(q *protocol.Request) { *q = protocol.Request{Method: "refund", MessageType: 2} }, false},
 	} {
 		e := firstRun
 		x.change(&e.Request)
-		if got := firstOutcome.Repeat(&e).AppCode != protocol.AppKeyReused; got != x.want {
+		if got := firstOutcome.Repeat(&e, nil).AppCode != protocol.AppKeyReused; got != x.want {
 			t.Errorf("%s: got a repeat: %t, want %t", x.name, got, x.want)
 		}
 	}
@@ -66,7 +67,7 @@ func withOutcomes(n int) *protocol.Execute {
 	var pages []protocol.Page
 	e := &protocol.Execute{Delivery: new(protocol.Delivery)}
 	for i := range n {
-		p := protocol.Page{Name: OutcomePage(fmt.Sprint(i)), Data: NewOutcome(&firstRun, &firstResult, due.Wall(1+i), time.Hour)}
+		p := protocol.Page{Name: OutcomePage(fmt.Sprint(i)), Data: NewOutcome(&firstRun, nil, &firstResult, due.Wall(1+i), time.Hour)}
 		e.Size.Add(p.Name, protocol.PageSize(p.Name, p.Data))
 		pages = append(pages, p)
 	}
@@ -107,7 +108,7 @@ func TestMoveRemovesOnlySavedOutcomes(t *testing.T) {
 
 // A write that was delayed beyond the retention must not replace the next outcome of its idempotency key.
 func TestRecordKeepsTheLaterOutcome(t *testing.T) {
-	later := NewOutcome(&firstRun, &firstResult, 200, 80)
+	later := NewOutcome(&firstRun, nil, &firstResult, 200, 80)
 	record := func(o Outcome) protocol.Pages { return protocol.NewPages([]protocol.Page{{Name: recordPage, Data: o}}) }
 	if got := WriteRecord(record(later), Moving{Outcome: firstOutcome}, 1); got != nil {
 		t.Errorf("got %v, want no change", got)
@@ -130,7 +131,7 @@ func FuzzOutcome(f *testing.F) {
 	f.Add([]byte(firstOutcome))
 	f.Add(AppendMoving(nil, Moving{Page: "p", Outcome: firstOutcome}))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		Outcome(data).Repeat(&firstRun)
+		Outcome(data).Repeat(&firstRun, nil)
 		e := actorWith(protocol.NewPages([]protocol.Page{{Name: OutcomePage(""), Data: data}}))
 		e.Size.Outcomes = MaxOutcomeBytes
 		ExpireOutcomes(e.State, 1)
@@ -161,10 +162,10 @@ func TestTruncatedMoveIsAnError(t *testing.T) {
 func TestTruncatedOutcomeKeepsItsCallFromRunning(t *testing.T) {
 	const now = 1000
 	e := &protocol.Execute{Request: protocol.Request{Method: "pay", IdempotencyKey: "first"}}
-	whole := NewOutcome(e, &protocol.Executed{Body: []byte("paid")}, now, DefaultRetention)
+	whole := NewOutcome(e, nil, &protocol.Executed{Body: []byte("paid")}, now, DefaultRetention)
 	for n := 1; n < len(whole); n++ {
-		if o := whole[:n]; o.ExpiresAt() <= now || o.Repeat(e).AppCode != protocol.AppUnknown {
-			t.Errorf("%d bytes: got expiry %d and code %d, want an unknown outcome", n, o.ExpiresAt(), o.Repeat(e).AppCode)
+		if o := whole[:n]; o.ExpiresAt() <= now || o.Repeat(e, nil).AppCode != protocol.AppUnknown {
+			t.Errorf("%d bytes: got expiry %d and code %d, want an unknown outcome", n, o.ExpiresAt(), o.Repeat(e, nil).AppCode)
 		}
 	}
 }

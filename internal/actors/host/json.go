@@ -27,7 +27,7 @@ func (m *Method) FromJSON(text []byte) ([]byte, error) {
 	if err != nil { // for example, it is nested too deeply
 		return nil, protocol.Errorf(protocol.AppBadBody, "the message cannot be encoded: %v", err)
 	}
-	return body, nil
+	return m.fields.Mark(body), nil
 }
 
 // toJSON converts an answer of m to JSON.
@@ -45,10 +45,13 @@ func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (ans
 	if decodeErr != nil && (c.IdempotencyKey == "" || c.ReadOnly) {
 		return nil, decodeErr
 	}
+	if decodeErr != nil {
+		// Even a text that this program refuses may repeat a call that another version has run.
+		body = m.fields.FromOtherJSON(c.Body)
+		c.IsRepeatOnly = true
+	}
 	c.Body = body
 	c.MessageType = m.messageType
-	// Even a text that this program refuses may repeat a call that another version has run.
-	c.IsRepeatOnly = decodeErr != nil
 	r, err := m.do(ctx, s, c)
 	if decodeErr != nil && calls.AppCode(err) == protocol.AppBadBody { // it was not a repeat
 		return nil, decodeErr

@@ -15,6 +15,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/upgrade"
 	"chainmail/rpc"
 )
 
@@ -33,6 +34,8 @@ type Method struct {
 
 	d           *Type
 	messageType uint64 // see protocol.Request.MessageType
+	// These are nil for an internal method.
+	fields, answerFields *codec.Message
 }
 
 // Define adds a method to d. A missing handler, an invalid name, or a message or answer type that
@@ -40,6 +43,8 @@ type Method struct {
 func (d *Type) Define(m *Method, hasHandler bool) *Method {
 	m.d = d
 	m.messageType = hashDeclaration(d.Codec, m.Message)
+	m.fields = codec.NewMessage(d.Codec, m.Message)
+	m.answerFields = codec.NewMessage(d.Codec, m.Answer)
 	if !hasHandler {
 		d.Fail("method %q has no handler", m.Name)
 	}
@@ -152,6 +157,10 @@ func (m *Method) Ask(ctx context.Context, s calls.Sender, c calls.Call, answer a
 // do makes a call of m. The owner encodes the answer of a getter in its own schema version. If this
 // program would not decode that exactly, do reads the stored state instead, as a watcher does.
 func (m *Method) do(ctx context.Context, s calls.Sender, c calls.Call) (protocol.Result, error) {
+	if c.IdempotencyKey != "" && s.Placement().Cluster() < upgrade.SetFieldHashes {
+		// An owner of version 0.1.0 compares the bytes with those that such a caller has sent.
+		c.Body = m.fields.Unmark(c.Body)
+	}
 	r, err := s.Do(ctx, c)
 	d := m.d
 	if err != nil || !m.IsGetter || !membership.HasOtherSchema(s.Placement(), d.Name, d.SchemaVersion) {

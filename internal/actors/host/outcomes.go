@@ -41,7 +41,7 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 			"key; repeat it afterwards; if no restore is running, run: cluster messages resume"))
 	case now < outcome.ExpiresAt():
 		// This comes before the refusals below, which tell the caller that the call has never run.
-		return h.interceptDuplicate(h.incomingContext(e), e, outcome.Repeat(e))
+		return h.interceptDuplicate(h.incomingContext(e), e, outcome.Repeat(e, h.messageOf(e)))
 	case e.IsRepeatOnly:
 		// The sender could not decode the message, so the call may be answered but must not run.
 		return h.interceptDuplicate(h.incomingContext(e), e,
@@ -76,7 +76,7 @@ func (h *Host) runAndKeep(e *protocol.Execute, a actor, page string) *protocol.E
 	keep := func(x *protocol.Executed, v messages.Verdict) *protocol.Executed {
 		mayPassLater := x.AppCode != 0 && (x.Skipped || v == messages.Transient)
 		if !mayPassLater || x.HasSideEffects { // a repeat must not cause side effects again
-			outcome := dedup.NewOutcome(e, x, h.Now(), h.cfg.Retention)
+			outcome := dedup.NewOutcome(e, h.messageOf(e), x, h.Now(), h.cfg.Retention)
 			x.Changes = append(x.Changes, protocol.Change{Name: page, Data: outcome})
 		}
 		return x

@@ -1,7 +1,6 @@
 package host
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"reflect"
@@ -96,7 +95,7 @@ func (t *Turn) replacement(m *Method, name string, r messages.Reminder) messages
 // hasSameMessage reports whether old sends the same message as r, a new reminder for m. Another
 // version of the program may have encoded it differently.
 func (m *Method) hasSameMessage(r, old *messages.Reminder) bool {
-	return r.Method == old.Method && (bytes.Equal(r.Body, old.Body) || bytes.Equal(r.Body, m.reencode(old.Body)))
+	return r.Method == old.Method && m.IsSameMessage(r.Body, old.Body)
 }
 
 // reminder returns the named reminder after the changes of this turn, or the zero value.
@@ -121,23 +120,6 @@ func (t *Turn) noteReminder(name string, r messages.Reminder) {
 		t.changedReminders = map[string]messages.Reminder{}
 	}
 	t.changedReminders[name] = r
-}
-
-// reencode returns a message of m from another version of the program as this one encodes it. If
-// that fails, it returns body.
-func (m *Method) reencode(body []byte) []byte {
-	if m.isInternal() { // it declares no type of message
-		return body
-	}
-	message := reflect.New(m.Message).Interface()
-	if m.d.Decode(body, message) != nil {
-		return body
-	}
-	current, err := m.d.Encode(message)
-	if err != nil {
-		return body
-	}
-	return current
 }
 
 // StopReminder removes the running actor's reminder with the given name, if the handler succeeds.

@@ -25,7 +25,7 @@ type SendOptions struct {
 // SendDurably sends a durable message from the running handler to the method m of a key. message
 // points to the method's argument. See actor.Send.
 func (m *Method) SendDurably(ctx context.Context, key string, message any, o SendOptions) error {
-	body, err := m.d.Encode(message)
+	body, err := m.Encode(message)
 	if err != nil {
 		return err
 	}

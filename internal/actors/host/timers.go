@@ -63,7 +63,7 @@ func (m *Method) prepareTimer(ctx context.Context, message any) (*Turn, []byte, 
 	if t.i.d != m.d {
 		return nil, nil, fmt.Errorf("timer of %s: %s is a method of type %s", t.i.key, m.Name, m.d.Name)
 	}
-	body, err := m.d.Encode(message)
+	body, err := m.Encode(message)
 	return t, body, err
 }
 

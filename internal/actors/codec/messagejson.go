@@ -1,0 +1,111 @@
+package codec
+
+import (
+	"bytes"
+	"encoding/json"
+	"reflect"
+)
+
+// FromOtherJSON encodes a message whose JSON has fields that this program lacks. It keeps those, by
+// their names and as far as JSON shows their types. The result is good only for a comparison with another
+// message. It is nil if the text is wrong in another way.
+func (m *Message) FromOtherJSON(text []byte) []byte {
+	to, _ := m.outline()
+	v := reflect.New(m.t).Interface()
+	if to == nil || json.Unmarshal(text, v) != nil {
+		return nil
+	}
+	body, err := m.codec.Marshal(v)
+	if err != nil {
+		return nil
+	}
+	from, _ := outlineOf(JSON, m.t)
+	return m.graft(from, text, m.Mark(body))
+}
+
+// graft adds the fields of text that its outline lacks to body, which encodes the others. It returns nil if
+// it finds no place for one that is set.
+func (m *Message) graft(o *outline, text, body []byte) []byte {
+	s := syntaxOf(Base(m.codec))
+	if o == nil {
+		return body
+	}
+	form, parts := split(o.syntax, text)
+	bodyForm, items := split(s, body)
+	// An unset field may be missing from body, and a map's key may be written differently.
+	graftAt := func(i int, o *outline, text []byte) bool {
+		if i < 0 || i >= len(items) || form != bodyForm {
+			return o.dropped(text) == ""
+		}
+		items[i] = m.graft(o, text, items[i])
+		return items[i] != nil
+	}
+	for i := range parts {
+		isPlaced := true
+		switch {
+		case form == listForm:
+			isPlaced = graftAt(i, o.elem, parts[i])
+		case i%2 == 0: // a key
+		case o.fields == nil:
+			isPlaced = graftAt(valueIndex(s, items, o.syntax.name(parts[i-1])), o.elem, parts[i])
+		case o.field(parts[i-1]) != nil:
+			isPlaced = graftAt(valueIndex(s, items, o.syntax.name(parts[i-1])), o.field(parts[i-1]).outline, parts[i])
+		default:
+			key, value := m.transcode(parts[i-1]), m.transcode(parts[i])
+			items = append(items, key, value)
+			isPlaced = bodyForm == objectForm && value != nil
+		}
+		if !isPlaced {
+			return nil
+		}
+	}
+	if bodyForm == scalarForm {
+		return body
+	}
+	return withPrefix(body[:len(body)-len(unmarked(s, body))], s.join(bodyForm, items))
+}
+
+// valueIndex returns the index of the value with a name among the items of an object, or -1.
+func valueIndex(s syntax, items [][]byte, name []byte) int {
+	for _, isSame := range []func(a, b []byte) bool{bytes.Equal, bytes.EqualFold} {
+		for i := 0; i+1 < len(items); i += 2 {
+			if isSame(s.name(items[i]), name) {
+				return i + 1
+			}
+		}
+	}
+	return -1
+}
+
+// transcode converts a JSON value of an unknown type to the codec. It returns nil if that fails.
+func (m *Message) transcode(text []byte) []byte {
+	in := json.NewDecoder(bytes.NewReader(text))
+	in.UseNumber()
+	var v any
+	if in.Decode(&v) != nil {
+		return nil
+	}
+	b, _ := Base(m.codec).Marshal(withNumbers(v))
+	return b
+}
+
+// withNumbers replaces each json.Number in v by an integer, or else by a float.
+func withNumbers(v any) any {
+	switch v := v.(type) {
+	case json.Number:
+		if n, err := v.Int64(); err == nil {
+			return n
+		}
+		f, _ := v.Float64()
+		return f
+	case []any:
+		for i := range v {
+			v[i] = withNumbers(v[i])
+		}
+	case map[string]any:
+		for key := range v {
+			v[key] = withNumbers(v[key])
+		}
+	}
+	return v
+}

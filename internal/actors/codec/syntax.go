@@ -1,0 +1,250 @@
+package codec
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"slices"
+	"strconv"
+)
+
+// form is the outer shape of an encoded value.
+type form uint8
+
+const (
+	scalarForm form = iota
+	listForm
+	objectForm // a struct or a map; its items are keys and values in turn
+)
+
+// A syntax takes CBOR or JSON apart without decoding it, and keeps the bytes and the order of the
+// parts. Except for isValid, its methods require valid input.
+type syntax interface {
+	isValid(b []byte) bool
+	// open returns the form of the value b, and its items for next.
+	open(b []byte) (form, []byte)
+	// next returns the first item and those after it. The item is nil if none is left.
+	next(items []byte) (item, rest []byte)
+	// join is the inverse of open and next.
+	join(f form, items [][]byte) []byte
+	// name returns the text of a key.
+	name(key []byte) []byte
+	// isZero reports whether a scalar is null, false, 0 or an empty text.
+	isZero(b []byte) bool
+	null() string
+	// mark returns a prefix for values that decoders ignore.
+	mark() string
+}
+
+func syntaxOf(c Codec) syntax {
+	if c == JSON {
+		return jsonSyntax{}
+	}
+	return cborSyntax{}
+}
+
+// split returns the form of b and all its items.
+func split(s syntax, b []byte) (f form, items [][]byte) {
+	f, rest := s.open(b)
+	for item, rest := s.next(rest); item != nil; item, rest = s.next(rest) {
+		items = append(items, item)
+	}
+	return f, items
+}
+
+func unmarked(s syntax, b []byte) []byte { return bytes.TrimPrefix(b, []byte(s.mark())) }
+
+// cborSyntax follows RFC 8949, section 3.
+type cborSyntax struct{}
+
+// The major types, in the three high bits of the first byte, and the values of its other bits.
+const (
+	cborUnsigned, cborBytes, cborText = 0x00, 0x40, 0x60
+	cborArray, cborMap, cborTag       = 0x80, 0xa0, 0xc0
+	cborSimple                        = 0xe0
+
+	cborOneByte    = 24 // the argument follows in 1 byte; 25 to 27: in 2, 4 and 8
+	cborIndefinite = 31
+	cborBreak      = 0xff
+)
+
+// cborHead returns the major type of the first item of b, its argument, and the size of both.
+func cborHead(b []byte) (major byte, argument uint64, size int) {
+	major, low := b[0]&0xe0, b[0]&0x1f
+	if low < cborOneByte || low == cborIndefinite {
+		return major, uint64(low), 1
+	}
+	size = 1 + 1<<(low-cborOneByte)
+	for _, x := range b[1:size] {
+		argument = argument<<8 | uint64(x)
+	}
+	return major, argument, size
+}
+
+// cborSize returns the size of the first item of b.
+func cborSize(b []byte) int {
+	major, n, size := cborHead(b)
+	switch {
+	case b[0]&0x1f == cborIndefinite:
+		for b[size] != cborBreak {
+			size += cborSize(b[size:])
+		}
+		return size + 1
+	case major == cborBytes || major == cborText:
+		return size + int(n)
+	case major == cborTag:
+		n = 1
+	case major == cborMap:
+		n *= 2
+	case major != cborArray:
+		n = 0
+	}
+	for range n {
+		size += cborSize(b[size:])
+	}
+	return size
+}
+
+func (cborSyntax) isValid(b []byte) bool { return cborDecoder.Wellformed(b) == nil }
+
+func (s cborSyntax) open(b []byte) (form, []byte) {
+	b = unmarked(s, b)
+	switch major, _, size := cborHead(b); major {
+	case cborArray:
+		return listForm, b[size:]
+	case cborMap:
+		return objectForm, b[size:]
+	}
+	return scalarForm, nil
+}
+
+func (cborSyntax) next(items []byte) (item, rest []byte) {
+	if len(items) == 0 || items[0] == cborBreak {
+		return nil, nil
+	}
+	size := cborSize(items)
+	return items[:size:size], items[size:]
+}
+
+func (cborSyntax) join(f form, items [][]byte) []byte {
+	major, n := byte(cborArray), len(items)
+	if f == objectForm {
+		major, n = cborMap, n/2
+	}
+	var head []byte
+	switch {
+	case n < cborOneByte:
+		head = []byte{major | byte(n)}
+	case n < 1<<8:
+		head = []byte{major | cborOneByte, byte(n)}
+	case n < 1<<16:
+		head = binary.BigEndian.AppendUint16([]byte{major | (cborOneByte + 1)}, uint16(n))
+	default:
+		head = binary.BigEndian.AppendUint32([]byte{major | (cborOneByte + 2)}, uint32(n))
+	}
+	return slices.Concat(append([][]byte{head}, items...)...)
+}
+
+func (cborSyntax) name(key []byte) []byte {
+	switch major, n, size := cborHead(key); major {
+	case cborUnsigned: // a field with the option keyasint
+		return strconv.AppendUint(nil, n, 10)
+	case cborUnsigned + 0x20:
+		return strconv.AppendInt(nil, -1-int64(n), 10)
+	case cborText:
+		return key[size:]
+	}
+	return key
+}
+
+func (s cborSyntax) isZero(b []byte) bool {
+	const cborFalse = "\xf4"
+	major, n, size := cborHead(b)
+	isFloat := major == cborSimple && size > 2
+	isSized := major == cborUnsigned || major == cborBytes || major == cborText
+	return n == 0 && (isSized || isFloat) || string(b) == cborFalse || string(b) == s.null()
+}
+
+func (cborSyntax) null() string { return "\xf6" }
+
+// mark returns the tag 55799, which RFC 8949 gives no meaning.
+func (cborSyntax) mark() string { return "\xd9\xd9\xf7" }
+
+type jsonSyntax struct{}
+
+const jsonSpace = " \t\r\n"
+
+func (jsonSyntax) isValid(b []byte) bool { return json.Valid(b) }
+
+func (jsonSyntax) open(b []byte) (form, []byte) {
+	switch b = bytes.Trim(b, jsonSpace); b[0] {
+	case '[':
+		return listForm, b[1 : len(b)-1]
+	case '{':
+		return objectForm, b[1 : len(b)-1]
+	}
+	return scalarForm, nil
+}
+
+func (jsonSyntax) next(items []byte) (item, rest []byte) {
+	depth := 0
+	for i := 0; i < len(items); i++ {
+		switch items[i] {
+		case '"':
+			for i++; items[i] != '"'; i++ {
+				if items[i] == '\\' {
+					i++
+				}
+			}
+		case '[', '{':
+			depth++
+		case ']', '}':
+			depth--
+		case ',', ':':
+			if depth == 0 {
+				return items[:i:i], items[i+1:]
+			}
+		}
+	}
+	if len(bytes.Trim(items, jsonSpace)) == 0 {
+		return nil, nil
+	}
+	return slices.Clip(items), nil
+}
+
+func (jsonSyntax) join(f form, items [][]byte) []byte {
+	brackets, separators := "[]", ",,"
+	if f == objectForm {
+		brackets, separators = "{}", ",:"
+	}
+	b := []byte{brackets[0]}
+	for i, item := range items {
+		if i > 0 {
+			b = append(b, separators[i%2])
+		}
+		b = append(b, item...)
+	}
+	return append(b, brackets[1])
+}
+
+func (jsonSyntax) name(key []byte) []byte {
+	var name string
+	if bytes.IndexByte(key, '\\') >= 0 && json.Unmarshal(key, &name) == nil {
+		return []byte(name)
+	}
+	key = bytes.Trim(key, jsonSpace)
+	return key[1 : len(key)-1]
+}
+
+func (jsonSyntax) isZero(b []byte) bool {
+	switch string(bytes.Trim(b, jsonSpace)) {
+	case "null", "false", "0", `""`, `"0001-01-01T00:00:00Z"`:
+		return true
+	}
+	return false
+}
+
+func (jsonSyntax) null() string { return "null" }
+
+// mark returns white space that no common encoder writes after a colon.
+func (jsonSyntax) mark() string { return "\t" }

@@ -1,0 +1,104 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"reflect"
+	"slices"
+	"strings"
+
+	"chainmail/coordinator/membership"
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
+	"chainmail/internal/actors/dedup"
+)
+
+// Fields returns what compares the encoded messages of m with its type in this program.
+func (m *Method) Fields() *codec.Message { return m.fields }
+
+// Encode encodes the message of m that v points to.
+func (m *Method) Encode(v any) ([]byte, error) {
+	body, err := m.d.Encode(v)
+	if err != nil || m.isInternal() { // it declares no type of message
+		return body, err
+	}
+	return m.fields.Mark(body), nil
+}
+
+// EncodeAnswer encodes the answer that v points to. ctx is that of the handler.
+func (m *Method) EncodeAnswer(ctx context.Context, v any) ([]byte, error) {
+	body, err := m.d.Encode(v)
+	if t := Current(ctx); err == nil && t != nil && t.received != nil {
+		if to := t.received.ReplyTo; to != "" && !protocol.IsInternal(to) { // it is the message of that method
+			body = m.answerFields.Mark(body)
+		}
+	}
+	return body, err
+}
+
+// Decode decodes a message of m into the value that v points to. It fails if the message sets a field that
+// this program lacks, because it would mean something else without it. ctx is that of the handler, if any.
+func (m *Method) Decode(ctx context.Context, body []byte, v any) error {
+	if err := m.d.Decode(body, v); err != nil {
+		return err
+	}
+	path := m.fields.Dropped(body, v)
+	if path == "" {
+		return nil
+	}
+	const lacks = "the message of %s sets the field %.128q, which %s lacks in this member's program; %s"
+	typ := reflect.TypeOf(v).Elem()
+	// As with a new method, the call is not wrong during a rollout, and a durable message must wait.
+	if t := Current(ctx); t != nil && m.mayBeKnown(t.i.h.cfg.Caller.Placement(), path) {
+		return protocol.Errorf(protocol.AppUnavailable, lacks, m.Name, path, typ, "try again when all members have the field")
+	}
+	return protocol.Errorf(protocol.AppBadBody, lacks, m.Name, path, typ, "leave the field unset, or add it to the program")
+}
+
+// IsSameMessage reports whether two encoded messages of m set the same fields to the same values. Programs
+// with other fields encode them differently.
+func (m *Method) IsSameMessage(a, b []byte) bool {
+	if bytes.Equal(a, b) || m.isInternal() {
+		return bytes.Equal(a, b)
+	}
+	if fields := m.fields.SetFields(a); fields != nil && bytes.Equal(fields, m.fields.SetFields(b)) {
+		return true
+	}
+	again := m.fields.Reencode(a) // for the encodings that show no fields
+	return again != nil && bytes.Equal(again, m.fields.Reencode(b))
+}
+
+// mayBeKnown reports whether another member may have the field at a path of m's message, which this
+// program lacks.
+func (m *Method) mayBeKnown(p *membership.Placement, path string) bool {
+	if codec.EncodesNatively(m.d.Codec, m.Message) || strings.Count(path, ".") >= maxShapeDepth {
+		return true // members do not register such a field
+	}
+	own := m.messageShape()
+	// The paths are not compared, because a type that contains itself is registered only once.
+	isMissing := func(f membership.Field) bool { return f.Of == membership.OfMessage+m.Name && !slices.Contains(own, f) }
+	for _, member := range p.Members {
+		types, _ := p.TypesOf(member)
+		for _, t := range types {
+			if t.Name == m.d.Name && slices.ContainsFunc(t.Fields, isMissing) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// messageShape returns the fields of m's message as this program registers them.
+func (m *Method) messageShape() []membership.Field {
+	s := shape{codec: m.d.Codec, of: membership.OfMessage + m.Name, library: m.d.library()}
+	s.addEncoded("", m.Message)
+	return s.fields
+}
+
+// messageOf returns what compares the message of a call with that of its repeat, or nil.
+func (h *Host) messageOf(e *protocol.Execute) dedup.Message {
+	if d := h.types[e.Key.Type]; d != nil && d.Method(e.Method) != nil {
+		return d.Method(e.Method).fields
+	}
+	return nil
+}
