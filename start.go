@@ -133,7 +133,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 		return err
 	}
 	node.handle, node.raft = calls.Via(n.self), n.coord.Handle()
-	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Clock: n.self,
+	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Clock: n.self.Clock,
 		Retention: n.cfg.IdempotencyRetention, Incoming: n.cfg.Incoming, Dependencies: n.cfg.Dependencies,
 		Outcomes: &n.budget.Outcomes, Logger: logging.New(n.cfg.Logger)})
 	if err := n.openEngine(start); err != nil {
@@ -143,9 +143,9 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	n.caller.Placements = n.coord
 	n.reporter = status.New(status.Config{ID: n.id, Address: n.self.Address, Began: began, Log: n.coord, Engine: n.engine,
 		Transport: n.transport, Store: n.store, Logger: n.log, Member: n.self, Caller: n.caller, Host: n.host, TLS: n.tls,
-		Accounts: n.accounts()})
+		Accounts: n.accounts(), Clock: n.self.Clock})
 	n.scanner = scan.New(scan.Config{ID: n.id, Log: n.coord, Engine: n.engine, Store: n.store, Peers: n.self,
-		Caller: n.caller, Host: n.host})
+		Caller: n.caller, Host: n.host, Clock: n.self.Clock})
 	n.reporter.ShowLimits(n.cfg.Limits.byName())
 	n.run()
 	return nil
@@ -239,7 +239,7 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 	}
 	mc := member.Config{ID: n.id, ClusterID: clusterID, Incarnation: start.Incarnation, Starts: start.Starts,
 		DownAfter: n.cfg.Membership.DownAfter, Durable: n.cfg.Store != StoreMemory, Rings: new(member.RingDigests),
-		MinVersion: minVersion, Revoked: n.revoked, Logger: n.log}
+		MinVersion: minVersion, Revoked: n.revoked, Logger: n.log, OwnClock: n.machine.Clock}
 	mc.Address, err = n.cfg.advertised(l)
 	if err != nil {
 		l.Close()
@@ -299,7 +299,7 @@ func (n *parts) openCoordinator() (err error) {
 		Types: n.caller.Types, Init: membership.Init{Replicas: c.Replicas, Limits: c.Transfer},
 		DataDir: n.raftDir(), MinVersion: n.self.MinVersion, ClusterName: c.ClusterName, ClusterID: n.self.ClusterID,
 		Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport},
-		Peers: n.self, Node: n.self, Inspector: n.self,
+		Peers: n.self, Node: n.self, Inspector: n.self, Clock: n.self.Clock,
 		BootstrapExpect: c.BootstrapExpect, RetryJoin: c.RetryJoin,
 		MaxVoters: c.Membership.MaxVoters, DownAfter: c.Membership.DownAfter, RemoveDownAfter: max(c.Membership.RemoveDownAfter, 0),
 		Raft: coordinator.Raft{Heartbeat: c.Raft.Heartbeat, SkipEntries: c.Raft.SkipEntries,
@@ -317,8 +317,9 @@ func (n *parts) openEngine(start store.Start) (err error) {
 		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: boot, Start: n.self.StartNumber(),
 			Types: host.CoreTypes(n.host.Types()), Limits: n.coreLimits(n.cfg.Limits), Budget: &n.budget,
 			Durable: n.cfg.Store != StoreMemory},
-		Saved: start.Saved, Store: watchedStore{n.store, n}, Runner: n.host, Cluster: n.self, Watch: &n.watch, Logger: n.log,
-		Clock: n.machine.Clock, Workers: n.cfg.Workers, Committed: n.changes.Publish,
+		Saved: start.Saved, Store: watchedStore{n.store, n}, Runner: n.self.Clock.Gate(n.host), Cluster: n.self,
+		Watch: &n.watch, Logger: n.log, Clock: n.machine.Clock, Wall: n.self.Clock,
+		Workers: n.cfg.Workers, Committed: n.changes.Publish,
 	}
 	if f := n.cfg.Spans; f != nil {
 		ec.Core.Spans = true

@@ -62,8 +62,7 @@ type Change struct {
 	Ended    uint64   `json:"ended_version,omitempty"` // placement version at its end; 0 while it runs
 	Steps    int      `json:"steps"`                   // steps in the chain
 	StepDone int      `json:"steps_done"`              // steps that have ended
-	// StartedAt and EndedAt are Unix milliseconds on the clock of the member that proposed the
-	// command. They are informational only: no decision depends on them.
+	// StartedAt and EndedAt are the cluster time, in Unix milliseconds.
 	StartedAt int64 `json:"started_at"`
 	EndedAt   int64 `json:"ended_at,omitempty"`
 }

@@ -202,7 +202,7 @@ type MemberStatus struct {
 	Complete    bool          `json:"complete"`               // it holds all keys of its ranges
 	Registered  bool          `json:"registered"`             // its placement lists its present process
 	BrokenLinks [][2]string   `json:"broken_links,omitempty"` // pairs of members that cannot reach each other
-	Yielding    []string      `json:"yielding,omitempty"`     // starting, returning, stopping or slow members, whose keys others should own
+	Yielding    []string      `json:"yielding,omitempty"`     // members that start, return, stop, are slow or have a wrong clock
 	Filling     []Filling     `json:"filling,omitempty"`      // its fetches of copies that are in progress
 	TakenKeys   uint64        `json:"taken_keys"`             // key states received from other members' copies
 	BytesIn     uint64        `json:"bulk_bytes_in"`          // bytes of bulk transfers received since it started
@@ -210,7 +210,7 @@ type MemberStatus struct {
 	Uptime      time.Duration `json:"uptime_ns"`              // time since it started
 	Store       StoreStatus   `json:"store"`
 	Clock       time.Time     `json:"clock,omitzero"` // its wall clock when it answered
-	// ClockOffset is how far Clock is ahead of the median of the ring, to within a second.
+	// ClockOffset is how far Clock is ahead of the cluster time, to within a second.
 	ClockOffset time.Duration `json:"clock_offset_ns"`
 	// Seen maps conditions in the cluster, such as a member being down, to how long this member
 	// has observed them.

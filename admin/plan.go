@@ -101,8 +101,8 @@ const (
 	WarnDown     = "down"     // a member that would receive copies is down, or does not answer
 )
 
-// MaxClockOffset is how far a member's wall clock may be from those of the ring without a warning. A
-// member expires keys and runs reminders by its own clock.
+// MaxClockOffset is how far a member's wall clock may be from the cluster time, which is that of the
+// majority of the ring. Beyond it, other members own its keys.
 const MaxClockOffset = 10 * time.Second
 
 // PlanEstimate estimates how much data a change moves. The placement has no key counts or sizes,

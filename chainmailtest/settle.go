@@ -108,6 +108,9 @@ func checkSwept(ctx context.Context, n *chainmail.Node, all []member) error {
 		return slices.ContainsFunc(all, func(m member) bool { return m.id == id && m.isActive() })
 	}
 	members := n.Admin().Members(ctx)
+	shouldOwn := func(id string) bool {
+		return works(id) && !slices.ContainsFunc(members, func(m admin.MemberStatus) bool { return m.ID == id && status.MayYieldForClock(m) })
+	}
 	for _, s := range members {
 		if !works(s.ID) {
 			continue
@@ -119,7 +122,7 @@ func checkSwept(ctx context.Context, n *chainmail.Node, all []member) error {
 		if s.Sweeping {
 			return fmt.Errorf("%s still looks for copies of others", s.ID)
 		}
-		if err := checkOwnerView(s, works); err != nil {
+		if err := checkOwnerView(s, works, shouldOwn); err != nil {
 			return err
 		}
 	}
@@ -128,13 +131,13 @@ func checkSwept(ctx context.Context, n *chainmail.Node, all []member) error {
 
 // checkOwnerView returns an error while the member with status s still considers a working member
 // unreachable or unable to own keys.
-func checkOwnerView(s admin.MemberStatus, works func(id string) bool) error {
+func checkOwnerView(s admin.MemberStatus, works, shouldOwn func(id string) bool) error {
 	for _, l := range s.BrokenLinks {
 		if works(l[0]) && works(l[1]) {
 			return fmt.Errorf("%s still takes the link between %s and %s for broken", s.ID, l[0], l[1])
 		}
 	}
-	if i := slices.IndexFunc(s.Yielding, works); i >= 0 {
+	if i := slices.IndexFunc(s.Yielding, shouldOwn); i >= 0 {
 		return fmt.Errorf("%s still gives the keys of %s to others", s.ID, s.Yielding[i])
 	}
 	return nil

@@ -72,6 +72,7 @@ type Config struct {
 	ClusterID string
 	Node      Node      // nil: the Coordinator runs without an engine
 	Inspector Inspector // nil: changes are not checked against disks and clocks
+	Clock     Clock     // nil: time.Now
 	Peers     Peers     // failure detector; if nil, only Raft's heartbeats show who is down
 
 	BootstrapExpect int      // form the cluster when this many members see each other; odd; 0: never
@@ -127,6 +128,9 @@ func (c *Config) complete() error {
 	c.Self.Supports = cmp.Or(c.Self.Supports, upgrade.Supported())
 	c.Init.Replicas = cmp.Or(c.Init.Replicas, 3)
 	c.Init.Ring = cmp.Or(c.Init.Ring, ring.Params{Hash: ring.HashV1, VNodes: 256})
+	if c.Clock == nil {
+		c.Clock = ownClock{}
+	}
 	if c.Logger == nil {
 		c.Logger = hclog.NewNullLogger()
 	}

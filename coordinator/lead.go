@@ -110,7 +110,7 @@ func (c *leader) reconcile() {
 	c.reconcileServers(c.Placement())
 	// Keys save pre-images while a snapshot runs, so one whose saver has died must end.
 	for _, s := range p.Delivery.Snapshots {
-		if time.Since(time.UnixMilli(s.Began)) > membership.SnapshotTTL {
+		if timeOf(c.cfg.Clock.DueWall()).Sub(time.UnixMilli(s.Began)) > membership.SnapshotTTL {
 			end := membership.DeliveryCommand{EndSnapshot: s.ID}
 			c.tryPropose("end an abandoned snapshot", membership.Command{Delivery: &end})
 		}

@@ -82,7 +82,7 @@ func checkReceiver(p *membership.Placement, m admin.MemberStatus, bytes int64) (
 	}
 	if isNew && m.ClockOffset.Abs() > admin.MaxClockOffset {
 		warn(admin.WarnClock, "has a clock that differs from those of the ring by %s, "+
-			"so it would expire keys and run reminders at the wrong time; correct it", m.ClockOffset.Round(time.Second))
+			"so it would own no keys, and another wrong clock could outvote the right ones; correct it", m.ClockOffset.Round(time.Second))
 	}
 	free := m.Store.FreeBytes - m.Store.ReserveBytes + m.Store.ArchiveBytes
 	if !membership.In(p.Base, m.ID) { // its present copies are discarded, or already counted in bytes

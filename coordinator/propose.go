@@ -32,7 +32,7 @@ type proposer struct {
 // propose commits a command through Raft and returns its result. It works on any member. All
 // commands are safe to retry, so propose retries until the result is known or ctx ends.
 func (c *proposer) propose(ctx context.Context, cmd membership.Command) (membership.Result, error) {
-	cmd.At = time.Now().UnixMilli()
+	cmd.At = timeOf(c.cfg.Clock.Wall()).UnixMilli()
 	b, err := command.Encode(cmd)
 	if err != nil { // the caller's input is too large, or is not UTF-8
 		r := membership.Result{Code: membership.CodeInvalid, Text: err.Error()}

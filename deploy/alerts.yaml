@@ -116,8 +116,15 @@ groups:
         annotations:
           summary: "A write to the store of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
           runbook: docs/operate/alerts.md#chainmailstoreslow
+      - alert: ChainmailClockWrong
+        expr: abs(chainmail_clock_offset_seconds) > 10
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the cluster time by {{ $value | humanizeDuration }}"
+          runbook: docs/operate/alerts.md#chainmailclockwrong
       - alert: ChainmailClockDrifts
-        expr: abs(chainmail_clock_seconds - timestamp(chainmail_clock_seconds)) > 10
+        expr: abs(chainmail_clock_seconds - timestamp(chainmail_clock_seconds)) > 10 unless abs(chainmail_clock_offset_seconds) > 10
         for: 5m
         labels: {severity: warning}
         annotations:

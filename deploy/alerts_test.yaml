@@ -216,6 +216,19 @@ tests:
               runbook: docs/operate/alerts.md#chainmailclockdrifts
   - interval: 1m
     input_series:
+      - {series: 'chainmail_clock_seconds{job="chainmail", instance="m1"}', values: "-30+60x20"}
+      - {series: 'chainmail_clock_offset_seconds{job="chainmail", instance="m1"}', values: "-30x20"}
+    alert_rule_test:
+      - {alertname: ChainmailClockDrifts, eval_time: 15m}
+      - alertname: ChainmailClockWrong
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chainmail, instance: m1}
+            exp_annotations:
+              summary: "The clock of m1 differs from the cluster time by 30s"
+              runbook: docs/operate/alerts.md#chainmailclockwrong
+  - interval: 1m
+    input_series:
       - {series: 'chainmail_removals_suspended{job="chainmail", instance="m1"}', values: "1x1500"}
     alert_rule_test:
       - {alertname: ChainmailRemovalsSuspended, eval_time: 23h}

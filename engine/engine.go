@@ -60,6 +60,12 @@ type Cluster interface {
 // Clock is a member's clock. It may be skewed and may drift, but it must not go backwards.
 type Clock interface{ Now() time.Time }
 
+// WallClock is the time of day by which keys expire and wake up.
+type WallClock interface {
+	// DueWall returns the time up to which work is due, as Unix time in nanoseconds. It must not block.
+	DueWall() uint64
+}
+
 // Config has the settings of an Engine and the parts that connect it to the rest of the member.
 type Config struct {
 	Core    core.Config
@@ -73,7 +79,8 @@ type Config struct {
 	Workers int
 	Watch   *watchdog.Watch // watchdog that detects a hung core; nil: none
 	Logger  hclog.Logger
-	Clock   Clock // nil: time.Now
+	Clock   Clock     // nil: time.Now
+	Wall    WallClock // nil: Clock
 	// Committed, unless it is nil, is called for each protocol.Committed, by several workers at once. It must not block.
 	Committed func(*protocol.Committed)
 	// Span is called for each core.Span, if Core.Spans is set. It must not block.
@@ -189,11 +196,10 @@ func (e *Engine) Now() protocol.Time {
 	return protocol.Time(e.cfg.Clock.Now().Sub(e.start))
 }
 
-// Wall returns this member's wall-clock time, as Unix time in nanoseconds. It reads Config.Clock
-// if that is set.
-func (e *Engine) Wall() uint64 {
-	if c, ok := e.cfg.Clock.(interface{ Wall() time.Time }); ok {
-		return uint64(max(c.Wall().UnixNano(), 0))
+// wall returns the time for core.Tick.Wall.
+func (e *Engine) wall() uint64 {
+	if e.cfg.Wall != nil {
+		return e.cfg.Wall.DueWall()
 	}
 	return uint64(max(e.clock().UnixNano(), 0))
 }

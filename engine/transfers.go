@@ -100,7 +100,7 @@ func (w *worker) nextTick() item {
 		t.hasTick = true
 		t.put(item{in: &core.Tick{}, shards: w.shards})
 	}
-	return item{in: &core.Tick{Busy: isBusy, Wall: w.Wall()}, shards: w.shards}
+	return item{in: &core.Tick{Busy: isBusy, Wall: w.wall()}, shards: w.shards}
 }
 
 // beginTransfers begins a turn of transfers, which worker.finish carries out. The caller holds w.lock.
@@ -136,7 +136,7 @@ func (w *worker) transfer() {
 	next, shard := popShard(&t.batch)
 	if tick, ok := next.in.(*core.Tick); ok {
 		// The tick has waited in the queue, so it gets its time only now.
-		tick.Wall = w.Wall()
+		tick.Wall = w.wall()
 		// nextTick queues no other tick until the last shard has had this one.
 		t.hasTick = next.shards != 0
 	}

@@ -68,7 +68,7 @@ type shiftedClock time.Duration
 func (shiftedClock) Now() time.Time    { return time.Now() }
 func (c shiftedClock) Wall() time.Time { return time.Now().Add(time.Duration(c)) }
 
-// A member whose clock is ahead would expire keys early. It is refused, whoever submits the change.
+// A member whose clock is wrong would own no keys. It is refused, whoever submits the change.
 func TestJoinerWithWrongClockIsRefused(t *testing.T) {
 	o := chainmailtest.Options{Config: func(i int, cfg *chainmail.Config) {
 		machine.Of(cfg).Clock = shiftedClock(0)

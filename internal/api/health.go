@@ -145,8 +145,11 @@ func (l *problemList) addMembers(f facts) {
 			l.add(levelBad, "member "+m.ID+" cannot serve: "+m.Problem, "cluster health, on that member")
 		}
 		if m.ClockOffset.Abs() > admin.MaxClockOffset {
-			l.add(levelWarning, fmt.Sprintf("the clock of member %s differs from the others by %s, so keys may expire and "+
-				"reminders may run at the wrong time", m.ID, m.ClockOffset.Round(time.Second)), "correct the clock of that machine")
+			text := fmt.Sprintf("the clock of member %s differs from the others by %s", m.ID, m.ClockOffset.Round(time.Second))
+			if slices.Contains(m.Yielding, m.ID) {
+				text += ", so other members own its keys"
+			}
+			l.add(levelWarning, text, "correct the clock of that machine; see docs/concepts/time.md")
 		}
 		if record, _ := f.placement.Member(m.ID); record.NonVoter && m.Role == "voter" {
 			l.add(levelNotice, "member "+m.ID+" has non_voter, but keeps its vote until another member can take it",

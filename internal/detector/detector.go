@@ -75,7 +75,7 @@ type Detector struct {
 	yielding   bool // this member asks the others to own its keys
 	hangs      bool // this member is stalled, and asks the others to treat it as unreachable
 	full       bool // this member is low on disk space
-	slow       bool // see SetSlow
+	impaired   bool // see SetImpaired
 	ran        time.Time
 	late       Worst     // recent delays of this member's own timers
 	pauseEnded time.Time // when this member's last long pause ended
@@ -104,6 +104,7 @@ type peer struct {
 	late        bool // its last answer arrived after it was marked lost
 
 	isStalled bool // see SetLinkStalled
+	isUnfit   bool // see SetUnfit
 }
 
 // New returns a Detector that does not watch any member yet.
@@ -149,11 +150,18 @@ func (d *Detector) SetYielding(yielding bool) { d.set(&d.yielding, yielding) }
 // others then treat it as unreachable.
 func (d *Detector) SetHangs(hangs bool) { d.set(&d.hangs, hangs) }
 
-// SetSlow sets whether this member's disk is slow. It then asks the others to own its keys, but
-// stays ready: the disks of all members may be slow.
-func (d *Detector) SetSlow(slow bool) { d.set(&d.slow, slow) }
+// SetImpaired sets whether this member has a slow disk or a wrong clock. It then asks the others to
+// own its keys, but stays ready: the disks of all members may be slow.
+func (d *Detector) SetImpaired(impaired bool) { d.set(&d.impaired, impaired) }
 
-// SetFull sets whether this member is low on disk space. It then yields its keys, as with SetSlow.
+// SetUnfit sets whether this member reports another one as yielding, although that has not asked for it.
+func (d *Detector) SetUnfit(id string, isUnfit bool) {
+	if p := d.byID[id]; p != nil {
+		d.set(&p.isUnfit, isUnfit)
+	}
+}
+
+// SetFull sets whether this member is low on disk space. It then yields its keys, as with SetImpaired.
 func (d *Detector) SetFull(full bool) { d.set(&d.full, full) }
 
 // SetLinkStalled sets whether data fails to reach a member that answers heartbeats. The link then

@@ -357,6 +357,17 @@ func TestOlderReportIsIgnored(t *testing.T) {
 	g.want(t, "{[] [b]}", "a")
 }
 
+// All members yield the keys of an unfit one, including that member itself.
+func TestUnfitMemberYields(t *testing.T) {
+	g := newGroup(3)
+	g.of["a"].SetUnfit("c", true)
+	g.run(3*time.Second, nil)
+	g.want(t, "{[] [c]}", "a", "b", "c")
+	g.of["a"].SetUnfit("c", false)
+	g.run(2*every, nil)
+	g.want(t, "{[] []}", "a", "b", "c")
+}
+
 func TestReport(t *testing.T) {
 	for _, r := range []Report{{}, {Revision: 7}, {7, true, true, []string{"a", "member-2"}, []string{""}, []string{"b"}, 0, 0, nil}} {
 		b := r.Append(nil)

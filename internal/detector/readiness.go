@@ -32,7 +32,7 @@ func (d *Detector) SetEligible(now time.Time, eligible bool) {
 // member, for example behind a firewall that allows connections in one direction only, would keep
 // this one from serving.
 func (d *Detector) Unconfirmed(now time.Time) []string {
-	if (d.slow || d.full) && d.readiness.eligible && !d.yielding {
+	if (d.impaired || d.full) && d.readiness.eligible && !d.yielding {
 		return nil // it owns no keys
 	}
 	if !d.readiness.eligible || slices.Contains(d.Links().Yielding, d.cfg.Self) {

@@ -64,7 +64,7 @@ func (d *Detector) AwaitsPeers() bool {
 // which peers it cannot reach.
 func (d *Detector) observed() Report {
 	r := Report{Hangs: d.hangs, Full: d.full}
-	if d.yielding || d.slow || d.full || d.awaitsDials() {
+	if d.yielding || d.impaired || d.full || d.awaitsDials() {
 		r.Yielding = append(r.Yielding, d.cfg.Self)
 	}
 	for _, p := range d.peers {
@@ -74,7 +74,7 @@ func (d *Detector) observed() Report {
 		switch {
 		case p.lost || p.isStalled:
 			r.Unreachable = append(r.Unreachable, p.id)
-		case !p.back.IsZero() || slices.Contains(p.report.Yielding, p.id):
+		case !p.back.IsZero() || p.isUnfit || slices.Contains(p.report.Yielding, p.id):
 			r.Yielding = append(r.Yielding, p.id)
 		}
 	}

@@ -40,8 +40,8 @@ type Network interface {
 // Clock is the clock on which a member measures its deadlines and leases. It may be skewed and may
 // drift, but it must not go backwards.
 //
-// Reminders, TTLs and workflows go by the same clock, unless it also has a method Wall() time.Time.
-// That time may jump.
+// It is also the member's wall clock, unless it has a method Wall() time.Time. That time may jump.
+// Reminders, TTLs and workflows go by the wall clocks of the majority; see member.Clock.
 type Clock interface{ Now() time.Time }
 
 // Disk wraps the durable writes of a member, to delay or fail them. file is "copies" for the store

@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/budget"
+	"chainmail/internal/machine"
 	"chainmail/internal/peer"
 	"chainmail/internal/pki"
 	"chainmail/internal/scan"
@@ -39,6 +40,7 @@ type Config struct {
 	Rings       RingDigester
 	Revoked     *pki.Revoked
 	Logger      hclog.Logger
+	OwnClock    machine.Clock // nil: time.Now
 }
 
 // StartNumber returns the random ID that distinguishes this process from earlier starts of the
@@ -72,6 +74,7 @@ type env struct {
 	Config
 	Parts     // set before opened is closed
 	Transport *transport.Transport
+	Clock     *Clock
 	mux       peer.Mux
 	opened    chan struct{}   // closed by Start
 	ctx       context.Context // ends when the member stops; set before opened is closed

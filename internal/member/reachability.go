@@ -63,7 +63,7 @@ func (r *reachability) run() {
 			yielding := !r.serves()
 			r.do(func(now time.Time) {
 				r.d.SetFull(r.diskFull.Load())
-				r.d.SetSlow(r.diskSlow.Load())
+				r.d.SetImpaired(r.diskSlow.Load() || r.Clock.isWrong())
 				r.d.SetYielding(yielding)
 				r.d.Tick(now)
 			})
@@ -105,6 +105,11 @@ func (r *reachability) setStalled(on bool) {
 	r.do(func(time.Time) { r.d.SetHangs(on) })
 }
 
+// setUnfit sets whether this member asks all members to give the keys of another one to other replicas.
+func (r *reachability) setUnfit(member string, isUnfit bool) {
+	r.do(func(time.Time) { r.d.SetUnfit(member, isUnfit) })
+}
+
 // watch sets the members that get heartbeats: the other members of the placement.
 func (r *reachability) watch(p *membership.Placement) {
 	var ids []string
@@ -129,6 +134,7 @@ func (r *reachability) watch(p *membership.Placement) {
 		maps.DeleteFunc(r.unreachable, left)
 	})
 	r.Transport.Watch(ids)
+	r.Clock.onPlacement()
 }
 
 // do calls f with mu held, to update the detector. If reachability changes as a result, do
@@ -172,6 +178,8 @@ func (r *reachability) review() (dropped []string, changed bool) {
 			r.Logger.Debug("connection to a member", "peer", id, "reached", reached)
 			if unreachable {
 				dropped = append(dropped, id)
+			} else {
+				r.Clock.onReached()
 			}
 		}
 		if _, gone := r.d.UnreachableByAll(id); gone != r.unreachableByAll[id] {

@@ -37,6 +37,8 @@ var (
 //	goroutine                     started by  ended by
 //	reachability.run              Start       the end of ctx
 //	reachability.watchStore       Start       the end of ctx
+//	timekeeper.run                Start       the end of ctx
+//	timekeeper.sampleClocks       Start       the end of ctx
 //	lifecycle.run                 Start       a final verdict, or the end of ctx
 //	lifecycle.countPins           Start       the end of ctx
 //	supervisor.run                Start       a failure, or the end of ctx
@@ -51,6 +53,7 @@ var (
 type Self struct {
 	*clusterView  // this member's view of its cluster
 	*reachability // runs the failure detector
+	*timekeeper   // compares the wall clocks
 	*sender       // sends messages of the engine
 	*handler      // receives messages and requests
 	*clients      // serves clients
@@ -65,8 +68,9 @@ type Self struct {
 // New creates a member and opens its transport. New fills in the address, logger, identity,
 // resolver, handlers and heartbeat settings of tc; the caller provides the rest.
 func New(c Config, tc transport.Config) (*Self, error) {
-	k := newClusterView(&env{Config: c, opened: make(chan struct{}), done: make(chan struct{})})
+	k := newClusterView(&env{Config: c, Clock: newClock(c.OwnClock), opened: make(chan struct{}), done: make(chan struct{})})
 	s := &Self{clusterView: k, reachability: newReachability(k), sender: &sender{clusterView: k}}
+	s.timekeeper = &timekeeper{clusterView: k, reachability: s.reachability}
 	s.lifecycle = newLifecycle(k, s.sender, s.reachability)
 	s.handler = &handler{s.sender}
 	s.clients = &clients{clusterView: k, sender: s.sender}
@@ -77,6 +81,7 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	s.follower = &follower{clusterView: k, sender: s.sender, reachability: s.reachability}
 
 	requestChanges.Handle(&k.mux, k.answerPoll)
+	requestClock.Handle(&k.mux, s.timekeeper.answer)
 
 	tc.Advertise = c.Address
 	tc.Logger = c.Logger
@@ -111,6 +116,8 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 	s.wg.Go(s.pruneRemovedMembers)
 	s.wg.Go(s.reachability.run)
 	s.wg.Go(s.reachability.watchStore)
+	s.wg.Go(s.timekeeper.run)
+	s.wg.Go(s.sampleClocks)
 	s.wg.Go(s.logReady)
 	s.wg.Go(s.archive.run)
 }
@@ -140,5 +147,5 @@ func (s *Self) Now() protocol.Time { return s.Engine.Now() }
 // transport must be closed first, or be closing.
 func (s *Self) Wait() { s.wg.Wait() }
 
-// Wall returns this member's wall-clock time, as Unix time in nanoseconds.
-func (s *Self) Wall() uint64 { return s.Engine.Wall() }
+// Wall returns the cluster time, as Unix time in nanoseconds. See Clock.ComparedWall.
+func (s *Self) Wall() uint64 { return s.Clock.ComparedWall() }

@@ -89,7 +89,7 @@ func startWith(t *testing.T, id string, rings RingDigester) *Self {
 		t.Fatal(err)
 	}
 	p.Caller.Router, p.Caller.Placements = p.Engine, &placements{Coordinator: p.Coordinator}
-	p.Reporter = status.New(status.Config{Member: s, ID: id, Log: p.Coordinator, Logger: log})
+	p.Reporter = status.New(status.Config{Member: s, Clock: s.Clock, ID: id, Log: p.Coordinator, Logger: log})
 	s.Start(ctx, p)
 	t.Cleanup(func() {
 		stop()

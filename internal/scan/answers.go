@@ -22,11 +22,11 @@ var errBadRequest = errors.New("a value in the request is out of range; do the m
 // answerHead is the part of each answer that decides whether it counts in a quorum.
 type answerHead struct {
 	protocol.FillState          // what held throughout all reads for the answer
-	Now                due.Wall // on the member's clock
+	Now                due.Wall // the cluster time at the member
 }
 
 func (r *Scanner) headOf(reads []protocol.FillState) answerHead {
-	head := answerHead{reads[0], due.Wall(r.Engine.Wall())}
+	head := answerHead{reads[0], due.Wall(r.Clock.ComparedWall())}
 	for _, s := range reads {
 		head.FillState = head.And(s)
 	}

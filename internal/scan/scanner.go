@@ -29,9 +29,13 @@ type Config struct {
 	Engine *engine.Engine
 	Store  *store.Store
 	Peers  peer.Network
+	Clock  Clock
 	Caller *calls.Caller // has the limits and the types of this program
 	Host   *host.Host    // decodes dead letters
 }
+
+// Clock has the cluster time. member.Clock implements it.
+type Clock interface{ ComparedWall() uint64 }
 
 // The requests between Scanners.
 var (

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -51,6 +52,7 @@ var (
 	metricHeldBack       = gauge("change_held_back", "1 if an automatic change fails the check in the label, otherwise 0.", "check")
 	metricSuspended      = gauge("removals_suspended", "1 while an operator has suspended automatic removals.")
 	metricClock          = gauge("clock_seconds", "This member's wall clock, as Unix time.")
+	metricClockOffset    = gauge("clock_offset_seconds", "How far this member's wall clock is ahead of the cluster time.")
 	metricLeader         = gauge("raft_leader", "1 on the leader.")
 	metricLag            = gauge("raft_apply_lag", "Raft log entries that this member has but has not applied yet.")
 	metricSkipped        = counter("raft_skipped_entries_total", "Raft log entries that were skipped.")
@@ -129,7 +131,9 @@ func (r *Reporter) Metrics() (out []admin.Metric) {
 		}
 		out = append(out, x)
 	}
-	put(metricClock, float64(r.Engine.Wall())/float64(time.Second))
+	own := float64(r.Clock.Own().UnixNano())
+	put(metricClock, own/float64(time.Second))
+	put(metricClockOffset, math.Round((own-float64(r.Clock.Wall()))/float64(time.Second)))
 	put(metricMemory, r.Caller.Memory.Usage().Fraction())
 	put(metricSaving, float64(r.Caller.Memory.Level()))
 	for name, v := range *r.limits.Load() {

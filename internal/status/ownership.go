@@ -13,7 +13,8 @@ import (
 // placement, and all of them route each key to its regular owner. Otherwise the error names a
 // member to wait for. members is a result of [Reporter.Members].
 //
-// It does not wait for members that are down or cut off, for a running change, or for a refill.
+// It does not wait for members that are down or cut off, for a running change, for a refill, or for a
+// wrong clock.
 func CheckOwnership(members []admin.MemberStatus) error {
 	var newest uint64
 	var brokenLinks [][2]string
@@ -39,6 +40,8 @@ func CheckOwnership(members []admin.MemberStatus) error {
 			// It owns no keys until it has refilled, so nobody has to route to it.
 		case m.Phase != membership.Serving:
 			return fmt.Errorf("member %s is %s", m.ID, m.Phase)
+		case slices.Contains(yielding, m.ID) && MayYieldForClock(m):
+			// That lasts until somebody corrects its clock.
 		case slices.Contains(yielding, m.ID):
 			return fmt.Errorf("member %s has just returned or has a slow disk, and other replicas still own its keys", m.ID)
 		case len(m.UnconfirmedBy) > 0:
@@ -46,4 +49,10 @@ func CheckOwnership(members []admin.MemberStatus) error {
 		}
 	}
 	return nil
+}
+
+// MayYieldForClock reports whether the clock of a member is so far off that it yields its keys. It
+// allows for the error of ClockOffset.
+func MayYieldForClock(m admin.MemberStatus) bool {
+	return m.ClockOffset.Abs() > admin.MaxClockOffset-fanOutTimeout
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
@@ -25,6 +26,7 @@ func TestCheckOwnership(t *testing.T) {
 		{"no link", func(a, b *admin.MemberStatus) { b.Reachable, a.BrokenLinks = false, [][2]string{{"a", "b"}} }, "<nil>"},
 		{"starting", func(_, b *admin.MemberStatus) { b.Phase = membership.Starting }, "member b is starting"},
 		{"returned", func(a, _ *admin.MemberStatus) { a.Yielding = []string{"b"} }, "member b has just returned"},
+		{"wrong clock", func(a, b *admin.MemberStatus) { a.Yielding, b.ClockOffset = []string{"b"}, -time.Hour }, "<nil>"},
 	} {
 		members := []admin.MemberStatus{{Reachable: true, Revision: 7, Leader: true}, {Reachable: true, Revision: 7}}
 		for i, id := range []string{"a", "b"} {

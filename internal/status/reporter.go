@@ -41,10 +41,18 @@ type Config struct {
 	Logger      hclog.Logger
 
 	Member   Member
+	Clock    Clock
 	Caller   *calls.Caller // provides the statistics of calls and the memory usage
 	Host     *host.Host
 	TLS      *transport.TLS             // nil: without TLS
 	Accounts map[string]*budget.Account // by the names that metrics show
+}
+
+// Clock has the cluster time and this member's own wall clock. member.Clock implements it.
+type Clock interface {
+	Wall() uint64
+	ComparedWall() uint64
+	Own() time.Time
 }
 
 // Member gives a Reporter requests to other members, and this member's view of their reachability
@@ -72,7 +80,7 @@ func (r *Reporter) ShowLimits(limits map[string]int) { r.limits.Store(&limits) }
 
 // The requests between Reporters.
 var (
-	requestStatus   = peer.Request[peer.None, admin.MemberStatus]{Kind: 0x50, Name: "member status", From: peer.Listed}
+	RequestStatus   = peer.Request[peer.None, admin.MemberStatus]{Kind: 0x50, Name: "member status", From: peer.Listed}
 	requestExplain  = peer.Request[protocol.Key, admin.Explanation]{Kind: 0x51, Name: "explain", From: peer.Listed}
 	requestCounts   = peer.Request[peer.None, []typeCount]{Kind: 0x52, Name: "counts", From: peer.Listed}
 	requestActivity = peer.Request[peer.None, activity]{Kind: 0x53, Name: "activity", From: peer.Listed}
@@ -84,7 +92,7 @@ func New(c Config) *Reporter {
 	r := &Reporter{Config: c}
 	r.events.more = make(chan struct{})
 	mux := c.Member.Mux()
-	requestStatus.Handle(mux, r.localStatus)
+	RequestStatus.Handle(mux, r.localStatus)
 	requestExplain.Handle(mux, r.localExplanation)
 	requestCounts.Handle(mux, r.localCounts)
 	requestActivity.Handle(mux, r.localActivity)

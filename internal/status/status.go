@@ -9,6 +9,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/internal/actors/due"
 	"chainmail/internal/peer"
 	"chainmail/internal/syncx"
 	"chainmail/internal/watchdog"
@@ -24,7 +25,7 @@ func (r *Reporter) localStatus(ctx context.Context, _ peer.None) (admin.MemberSt
 	out := admin.MemberStatus{Member: m, Reachable: true, Leader: st.State == "leader",
 		Version: st.Version, Revision: st.Revision, Applied: st.Applied, LastContact: st.LastContact,
 		Uptime: time.Since(r.Began), Seen: r.conditionAges(), Wiped: !st.HasState,
-		Clock: time.Unix(0, int64(r.Engine.Wall())), Overload: r.Caller.Measures.Overload()}
+		Clock: r.Clock.Own(), Overload: r.Caller.Measures.Overload()}
 	if what := r.Member.Hangs(); what != "" { // the engine might not answer
 		out.Problem = what + " hangs"
 		return out, nil
@@ -121,12 +122,15 @@ func (r *Reporter) Members(ctx context.Context) []admin.MemberStatus {
 }
 
 func (r *Reporter) membersOf(ctx context.Context, p *membership.Placement) []admin.MemberStatus {
+	r.Clock.ComparedWall() // the offsets of the clocks need the cluster time
 	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()
 	servers := r.Log.Status()
 	members := make([]admin.MemberStatus, len(p.Members))
 	ask := func(ctx context.Context, m membership.Member) (admin.MemberStatus, error) {
-		return requestStatus.Call(ctx, r.Member.To(m.ID), peer.None{})
+		s, err := RequestStatus.Call(ctx, r.Member.To(m.ID), peer.None{})
+		s.ClockOffset = s.Clock.Sub(due.Wall(r.Clock.Wall()).Time())
+		return s, err
 	}
 	for i, answer := range syncx.FanOut(ctx, p.Members, ask) {
 		m, s := answer.Target, answer.Value
@@ -147,27 +151,5 @@ func (r *Reporter) membersOf(ctx context.Context, p *membership.Placement) []adm
 		}
 		members[i] = s
 	}
-	compareClocks(p, members)
 	return members
-}
-
-// compareClocks sets the ClockOffset of the members that have answered. It compares them with the
-// median of the ring, because the wrong clock may be that of the member that has asked.
-func compareClocks(p *membership.Placement, members []admin.MemberStatus) {
-	var clocks []time.Time
-	for _, m := range members {
-		if m.Reachable && membership.In(p.Base, m.ID) {
-			clocks = append(clocks, m.Clock)
-		}
-	}
-	if len(clocks) == 0 {
-		return
-	}
-	slices.SortFunc(clocks, time.Time.Compare)
-	median := clocks[(len(clocks)-1)/2]
-	for i, m := range members {
-		if m.Reachable {
-			members[i].ClockOffset = m.Clock.Sub(median)
-		}
-	}
 }
