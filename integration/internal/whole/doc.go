@@ -21,6 +21,7 @@
 //
 //	faults.go        lists all of them
 //	events.go        faults of links, disks and processes
+//	clocks.go        wall clocks that jump by days
 //	steps.go         draws and runs the steps
 //	lifecycle.go     steps with long outages, and removals by an operator
 //	outages.go       zones, small disks, and operators who act at the same time

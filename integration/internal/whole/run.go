@@ -34,6 +34,9 @@ func (w *world) run() {
 	for _, e := range w.script.Events {
 		w.wg.Go(func() { injector{w}.runEvent(e) })
 	}
+	for _, j := range w.script.ClockJumps {
+		w.witnessClockJump(j)
+	}
 	if !w.runFeatures() {
 		return
 	}

@@ -37,6 +37,7 @@ type Script struct {
 	Visitors   int           // members that join and leave afterwards
 	Timers     bool          // ledgers set timers
 	Events     []Event
+	ClockJumps []ClockJump
 
 	RemoveDownAfter time.Duration // 0: the default, which no event outlasts
 	Steps           []Step
@@ -108,6 +109,9 @@ func (s *Script) String() string {
 	for _, e := range s.Events {
 		fmt.Fprintf(&b, "%s\n", e)
 	}
+	for _, j := range s.ClockJumps {
+		fmt.Fprintf(&b, "%s\n", j)
+	}
 	for _, x := range s.Steps {
 		fmt.Fprintf(&b, "%s\n", x)
 	}
@@ -161,6 +165,7 @@ func NewScript(seed uint64) *Script {
 	}
 	if seed%rolloutSeeds == 1 {
 		s.drawRollouts(r)
+		s.drawClockJumps()
 		return s
 	}
 	s.drawEvents(r)
@@ -201,6 +206,7 @@ func NewScript(seed uint64) *Script {
 		s.drawDiskLoss(r)
 	}
 	s.drawOutages(r)
+	s.drawClockJumps()
 	return s
 }
 

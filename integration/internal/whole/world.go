@@ -197,21 +197,24 @@ func (w *world) configure(i int, m *member, c *chainmail.Config) {
 	}
 	skew := s.Clocks[i%len(s.Clocks)]
 	skew.Offset += m.clockShift
-	machine.Of(c).Clock = clock{skew, w.began, &w.skipped}
+	machine.Of(c).Clock = clock{skew, w, i}
 }
 
-// clock is a member's clock, which has drifted since began.
+// clock is a member's clock, which has drifted since the world began.
 type clock struct {
 	Clock
-	began   time.Time
-	skipped *atomic.Int64 // see world
+	world  *world
+	member int
 }
 
-func (c clock) Wall() time.Time { return c.Now().Add(time.Duration(c.skipped.Load())) }
+func (c clock) Wall() time.Time {
+	w := c.world
+	return c.Now().Add(time.Duration(w.skipped.Load()) + w.script.clockJump(c.member, time.Since(w.began)))
+}
 
 func (c clock) Now() time.Time {
 	now := time.Now()
-	return now.Add(c.Offset + now.Sub(c.began)/time.Duration(time.Millisecond)*time.Duration(c.Drift))
+	return now.Add(c.Offset + now.Sub(c.world.began)/time.Duration(time.Millisecond)*time.Duration(c.Drift))
 }
 
 // snapshot returns a copy of member i.
