@@ -6,6 +6,7 @@ import "chainmail/internal/actors/codec"
 // because a page is replicated whenever its bytes change.
 //
 // A custom codec decides what a state keeps. After each write, the changed fields are what it decodes.
+// It should refuse a message with a field that v lacks, because only the built-in codecs are checked for that.
 type Codec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error

@@ -159,9 +159,9 @@ type Request struct {
 	// IdempotencyKey is chosen by the caller, or is "". It takes the place of RequestID. The other two
 	// fields matter only with it; see dedup.Outcome.
 	IdempotencyKey string
-	MessageType    uint64 // hash of the declaration of the type that Body encodes; 0: unknown
+	MessageType    uint64 // hash of the declaration of Body's type, which only version 0.1.0 compares; 0: unknown
 	// IsRepeatOnly reports that the sender's program could not decode the message. The call can get the
-	// outcome of one that another version has sent, but cannot run.
+	// outcome of one that another version has sent, but cannot run. An empty Body repeats nothing.
 	IsRepeatOnly bool
 }
 

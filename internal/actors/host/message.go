@@ -74,7 +74,7 @@ func (m *Method) mayBeKnown(p *membership.Placement, path string) bool {
 	if codec.EncodesNatively(m.d.Codec, m.Message) || strings.Count(path, ".") >= maxShapeDepth {
 		return true // members do not register such a field
 	}
-	own := m.messageShape()
+	own := m.d.fieldsOf(membership.OfMessage+m.Name, m.Message)
 	// The paths are not compared, because a type that contains itself is registered only once.
 	isMissing := func(f membership.Field) bool { return f.Of == membership.OfMessage+m.Name && !slices.Contains(own, f) }
 	for _, member := range p.Members {
@@ -86,13 +86,6 @@ func (m *Method) mayBeKnown(p *membership.Placement, path string) bool {
 		}
 	}
 	return false
-}
-
-// messageShape returns the fields of m's message as this program registers them.
-func (m *Method) messageShape() []membership.Field {
-	s := shape{codec: m.d.Codec, of: membership.OfMessage + m.Name, library: m.d.library()}
-	s.addEncoded("", m.Message)
-	return s.fields
 }
 
 // messageOf returns what compares the message of a call with that of its repeat, or nil.

@@ -36,13 +36,18 @@ func (d *Type) storedFields() []membership.Field {
 			continue
 		}
 		for of, t := range map[string]reflect.Type{membership.OfMessage: m.Message, membership.OfAnswer: m.Answer} {
-			s := shape{codec: d.Codec, of: of + m.Name, library: d.library()}
-			s.addEncoded("", t)
-			all = append(all, s.fields...)
+			all = append(all, d.fieldsOf(of+m.Name, t)...)
 		}
 	}
 	slices.SortFunc(all, membership.CompareFields)
 	return all
+}
+
+// fieldsOf returns the fields of a message or an answer of type t. of is their membership.Field.Of.
+func (d *Type) fieldsOf(of string, t reflect.Type) []membership.Field {
+	s := shape{codec: d.Codec, of: of, library: d.library()}
+	s.addEncoded("", t)
+	return s.fields
 }
 
 // stateFields returns the fields of the state, by the names of their pages.
