@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -347,7 +346,8 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 			n.caller.Memory.Process.Reserve(int64(cache.Limit()))
 		}
 		quota, _ := n.machine.Disk.(pebble.Quota)
-		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id,
+		files, _ := n.machine.Disk.(pebble.FS)
+		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id, FS: files,
 			MemoryBytes: int64(cache.Limit()), OpenFiles: descriptors.Current().Store, Logger: n.log.Named("store"), Quota: quota})
 	case StorePostgres:
 		backend, err = store.Postgres.Open(ctx, n.ctx, n.cfg.StoreDSN, owner, n.log)
@@ -368,12 +368,10 @@ func (s watchedStore) Begin(ctx context.Context, puts []protocol.Put, placement 
 	if s.n.cfg.Store == StoreMemory {
 		return s.Store.Begin(ctx, puts, placement)
 	}
-	if s.n.machine.Disk != nil { // it must be able to delay or refuse the whole write
-		puts = slices.Clone(puts)
-		write := func() error { return s.Apply(ctx, puts, placement) }
-		return func() error { return s.n.watch.Write("copies", member.CopiesWrite, write) }, nil
-	}
-	defer s.n.watch.Begin(member.CopiesWrite)()
-	finish, err := s.Store.Begin(ctx, puts, placement)
-	return func() error { return s.n.watch.Write("copies", member.CopiesWrite, finish) }, err
+	var finish func() error
+	err := s.n.watch.Write("copies", member.CopiesWrite, func() (err error) {
+		finish, err = s.Store.Begin(ctx, puts, placement)
+		return err
+	})
+	return func() error { return s.n.watch.Write("sync", member.CopiesWrite, finish) }, err
 }

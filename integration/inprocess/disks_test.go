@@ -65,6 +65,15 @@ func (d memberDisk) Space() (free, capacity uint64) {
 	return diskBytes, diskBytes
 }
 
+// delayWrites returns a function for disks.slow that makes each write take d.
+func delayWrites(d time.Duration) func(string) {
+	return func(file string) {
+		if file != "copies" { // those are delayed in their sync, so that batches can overlap
+			time.Sleep(d)
+		}
+	}
+}
+
 // hang blocks all writes of one kind at a member, until the returned function is called. The kind
 // is "copies" for the store of copies, or "Raft" for Raft's log.
 func (d *disks) hang(n *chainmail.Node, kind string) (goOn func()) {
@@ -204,7 +213,7 @@ func TestSlowDisk(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: d.use})
 		n := c.Node(0)
 		alarms := func(took, lasts time.Duration) (count int) {
-			d.slow.Store(n.ID(), func(string) { time.Sleep(took) })
+			d.slow.Store(n.ID(), delayWrites(took))
 			defer d.slow.Delete(n.ID())
 			hung := false
 			for i, end := 0, time.Now().Add(lasts); time.Now().Before(end); i++ {

@@ -155,7 +155,7 @@ var memberStates = []struct {
 }
 
 func slowWrites(d time.Duration) func(*sickCluster) {
-	return func(c *sickCluster) { c.slow.Store(c.sickID(), func(string) { time.Sleep(d) }) }
+	return func(c *sickCluster) { c.slow.Store(c.sickID(), delayWrites(d)) }
 }
 
 var diskFaults = []struct {

@@ -26,9 +26,12 @@ type Config struct {
 	MemoryBytes int64  // for the block cache and the memtables together
 	OpenFiles   int    // how many files Pebble keeps open; 0: its default
 	Logger      hclog.Logger
-	FS          vfs.FS // nil: the file system of the operating system
-	Quota       Quota  // nil: the store may use all space of the file system
+	FS          FS    // nil: the file system of the operating system
+	Quota       Quota // nil: the store may use all space of the file system
 }
+
+// FS is a file system.
+type FS = vfs.FS
 
 // Quota reports the free and the total bytes of the disk, in place of the file system.
 type Quota interface {
