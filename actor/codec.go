@@ -5,8 +5,11 @@ import "chainmail/internal/actors/codec"
 // Codec encodes messages and pages. v is always a pointer. The encoding should be deterministic,
 // because a page is replicated whenever its bytes change.
 //
-// A custom codec decides what a state keeps. After each write, the changed fields are what it decodes.
-// It should refuse a message with a field that v lacks, because only the built-in codecs are checked for that.
+// A write decodes the fields that it has changed, to find what a custom codec loses, such as the zone of a
+// time. That is stored too, if the codec can encode a []byte. A field that the codec omits becomes zero.
+//
+// A custom codec should refuse a message with a field that v lacks, because only the built-in codecs are
+// checked for that.
 type Codec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error

@@ -53,6 +53,9 @@ func (n *annotator) annotate(l *layout, v, got reflect.Value) (*annotation, erro
 	if l.isExact && (!got.IsValid() || isNillable(l.kind) && !got.IsNil()) {
 		return nil, nil // with got, the field around an exact value may have omitted it, but has not
 	}
+	if l.codec == nil && got.IsZero() && !isEmpty(v) {
+		return nil, nil // a custom codec omits it, perhaps because it must not be stored
+	}
 	switch l.kind {
 	case kindTime:
 		return n.annotateTime(v, got)
@@ -85,6 +88,32 @@ func (n *annotator) annotate(l *layout, v, got reflect.Value) (*annotation, erro
 		return nil, errMustDecode
 	}
 	return nil, nil
+}
+
+// isEmpty reports whether v has nothing but zeros, at any depth.
+func isEmpty(v reflect.Value) bool {
+	switch kind := v.Kind(); {
+	case v.IsZero():
+		return true
+	case v.Type() == timeType:
+		return v.CanInterface() && timeOf(v).IsZero()
+	case kind == reflect.Pointer || kind == reflect.Interface:
+		return v.CanInterface() && isEmpty(v.Elem()) // what is not exported may be a cycle
+	case kind == reflect.Slice || kind == reflect.Map:
+		return v.Len() == 0
+	case kind == reflect.Array:
+		for _, elem := range v.Seq2() {
+			if !isEmpty(elem) {
+				return false
+			}
+		}
+		return true
+	case kind == reflect.Struct:
+		return !anyField(v.Type(), func(f reflect.StructField) bool {
+			return f.Tag.Get("page") != "-" && !isEmpty(v.FieldByIndex(f.Index))
+		})
+	}
+	return false
 }
 
 // isSameScalar is like ==, but -0 differs from 0, and NaN equals NaN.
@@ -136,7 +165,7 @@ func (n *annotator) annotateOpaque(l *layout, v, got reflect.Value) (a *annotati
 	switch {
 	case !got.IsValid():
 		return nil, errMustDecode
-	case v.IsZero() && !got.IsZero():
+	case v.IsZero() && !got.IsZero() && !implements(l.t, protoMessageType): // a message has only gained caches
 		return &annotation{IsZero: true}, nil
 	case l.t == jsonRawType && !bytes.Equal(v.Bytes(), got.Bytes()): // JSON compacts it
 		return replacement(v)
@@ -156,7 +185,10 @@ func (n *annotator) annotateOpaque(l *layout, v, got reflect.Value) (a *annotati
 }
 
 func (n *annotator) annotatePointer(l *layout, v, got reflect.Value) (*annotation, error) {
-	if v.IsNil() {
+	switch {
+	case v.IsNil() && got.IsValid() && !got.IsNil():
+		return &annotation{IsNil: true}, nil
+	case v.IsNil():
 		return nil, nil
 	}
 	target := v.Elem()
@@ -172,7 +204,7 @@ func (n *annotator) annotatePointer(l *layout, v, got reflect.Value) (*annotatio
 		got = reflect.New(l.elem.t)
 	}
 	a, err := n.annotate(l.elem, target, got.Elem())
-	if isLost || a != nil && a.Pointers > 0 {
+	if isLost || a != nil && (a.Pointers > 0 || a.IsNil) {
 		a = a.orEmpty()
 		a.Pointers++
 	}
@@ -281,6 +313,9 @@ func hasNegativeZero(v reflect.Value) bool {
 }
 
 func (n *annotator) annotateElements(l *layout, v, got reflect.Value) (a *annotation, _ error) {
+	if l.elem.kind == reflect.Uint8 && l.kind == reflect.Slice && got.IsValid() && bytes.Equal(memoryOf(v), memoryOf(got)) {
+		return nil, nil
+	}
 	for i := range v.Len() {
 		var decoded reflect.Value
 		if got.IsValid() {
@@ -307,7 +342,9 @@ func (n *annotator) annotateEntries(l *layout, v, got reflect.Value) (a *annotat
 		return nil, errMustDecode
 	}
 	decoded, err := l.entriesByName(got)
-	if err != nil {
+	if err != nil && l.codec == nil { // CBOR cannot name these keys, but a custom codec can store them
+		return nil, nil
+	} else if err != nil {
 		return nil, err
 	}
 	l.eachEntry(v, func(key, elem reflect.Value) bool {

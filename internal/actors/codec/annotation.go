@@ -5,16 +5,12 @@ import (
 	"fmt"
 	"reflect"
 	"strconv"
-
-	"github.com/fxamacker/cbor/v2"
 )
 
-// annotation holds what a codec loses of a value. A page that needs one begins with it:
+// annotation holds what a codec loses of a value. See header.go for its place in a page.
 //
-//	0xff | annotation, in CBOR | the value, as its codec encodes it
-//
-// No value of CBOR or JSON begins with that byte. A pointer or an interface shares its annotation with
-// its target. Like a codec, apply ignores the fields that a type lacks, so types can change as before.
+// A pointer or an interface shares its annotation with its target. Like a codec, apply ignores the fields
+// that a type lacks, so types can change as before.
 type annotation struct {
 	// Parts is for fields by their encoded names, elements by their indexes, and entries by entryName.
 	Parts map[string]*annotation `cbor:"1,keyasint,omitempty"`
@@ -25,42 +21,12 @@ type annotation struct {
 	Pointers int         `cbor:"5,keyasint,omitempty"`
 	IsZero   bool        `cbor:"6,keyasint,omitempty"` // the value is zero, whatever its methods decode
 	Key      *annotation `cbor:"7,keyasint,omitempty"` // for the key, if the value is that of a map's entry
+	IsNil    bool        `cbor:"8,keyasint,omitempty"` // the pointer after those that Pointers counts is nil
 }
-
-const annotationMarker = 0xff
 
 // embeddedPrefix begins the name in Parts that stands for an embedded pointer itself. Its fields are
 // beside those of the outer struct. No encoded name has a comma.
 const embeddedPrefix = ","
-
-// annotationDecoder allows for the levels that an annotation adds to each level of its value.
-var annotationDecoder = func() cbor.DecMode {
-	options := cborOptions
-	options.MaxNestedLevels = 3 * maxDepth
-	mode, _ := options.DecMode()
-	return mode
-}()
-
-// splitPage returns the annotation of a page, or nil, and the encoded value.
-func splitPage(page []byte) (a *annotation, value []byte, err error) {
-	if len(page) == 0 || page[0] != annotationMarker {
-		return nil, page, nil
-	}
-	if value, err = annotationDecoder.UnmarshalFirst(page[1:], &a); err != nil {
-		return nil, nil, fmt.Errorf("decode its annotation: %w", err)
-	}
-	return a, value, nil
-}
-
-// joinPage is the inverse of splitPage.
-func joinPage(a *annotation, value []byte) []byte {
-	if a == nil {
-		return value
-	}
-	b, _ := cborEncoder.Marshal(a) // cannot fail for these types
-	page := make([]byte, 0, 1+len(b)+len(value))
-	return append(append(append(page, annotationMarker), b...), value...)
-}
 
 // orEmpty returns a, or a new annotation if a is nil.
 func (a *annotation) orEmpty() *annotation {
@@ -96,7 +62,7 @@ func (l *layout) entryName(key reflect.Value) (string, error) {
 	var b []byte
 	var err error
 	switch {
-	case l.codec == CBOR:
+	case l.codec != JSON:
 		b, err = cborEncoder.Marshal(key.Interface())
 	case key.Kind() == reflect.String:
 		return key.String(), nil
@@ -166,6 +132,9 @@ func (a *annotation) applyZone(v reflect.Value) error {
 }
 
 func (a *annotation) applyToPointer(l *layout, v reflect.Value) error {
+	if a.IsNil && a.Pointers == 0 {
+		v.SetZero()
+	}
 	target := *a
 	if a.Pointers > 0 {
 		target.Pointers--
@@ -188,6 +157,9 @@ func (a *annotation) applyToInterface(l *layout, v reflect.Value) (err error) {
 		inner.Value = nil
 		if content, err = a.typedValue(v); err != nil {
 			return err
+		}
+		if !content.Type().AssignableTo(l.t) {
+			return fmt.Errorf("a %s is no %s", content.Type(), l.t)
 		}
 	case v.IsNil():
 		return nil

@@ -21,6 +21,7 @@
 //	page.go                  encodes and decodes one page; begin here
 //	layout.go                what a codec may lose of a Go type
 //	annotation.go            what a page stores beside its codec's bytes, and how that is applied
+//	header.go                the place of an annotation in its page
 //	annotate.go              finds the annotation of a value, or refuses the value
 //	unknownannotations.go    preserves the annotations of fields that only a newer program knows
 //	zone.go, typenames.go    the names of time zones; of the types of values in interfaces

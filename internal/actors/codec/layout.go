@@ -40,7 +40,7 @@ const (
 // fieldLayout is a stored field of a struct, or of a struct that it embeds by value.
 type fieldLayout struct {
 	*layout
-	name        string // as it is encoded
+	name        string // as CBOR or JSON encodes it, or else goName
 	goName      string
 	index       []int // see reflect.Value.FieldByIndex
 	isEmbedded  bool  // the codec treats its fields as those of the outer struct
@@ -144,6 +144,9 @@ func (b *layoutBuilder) addFields(l *layout, t reflect.Type, index []int) (hasAl
 			continue
 		}
 		name, options, _ := strings.Cut(tagOf(b.codec, f), ",")
+		if b.codec == nil { // its tags, and what it does with embedded structs, are not known
+			name = f.Name
+		}
 		x := fieldLayout{
 			layout: b.build(f.Type), name: cmp.Or(name, f.Name), goName: f.Name, index: slices.Concat(index, f.Index),
 			isEmbedded:  f.Anonymous && name == "" && deref(f.Type).Kind() == reflect.Struct,

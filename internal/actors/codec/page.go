@@ -1,6 +1,7 @@
 package codec
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"hash/maphash"
@@ -10,18 +11,15 @@ import (
 // Page stores the values of one type in pages: a field of a state, or the entries of a container. Unlike
 // a message, such a value must be the same in memory as after it was decoded. See annotation.
 type Page struct {
-	codec  Codec
-	layout *layout
-	// mayAnnotate is false if a page may begin with any byte. An annotation would also bypass a custom
-	// codec, which may encrypt.
-	mayAnnotate bool
-	hasCache    bool // the value has fields that are not stored
+	codec    Codec
+	layout   *layout
+	hasCache bool // the value has fields that are not stored
 }
 
 // PageOf returns the Page for values of type t, which Problem has accepted.
 func PageOf(c Codec, t reflect.Type) *Page {
 	base := Base(c)
-	if EncodesNatively(c, t) && deref(t) != timeType {
+	if EncodesNatively(c, t) {
 		base = nil
 	}
 	isCache := func(_ Codec, _ reflect.Type, f reflect.StructField) string {
@@ -30,7 +28,7 @@ func PageOf(c Codec, t reflect.Type) *Page {
 		}
 		return ""
 	}
-	return &Page{codec: c, layout: layoutOf(base, t), mayAnnotate: base != nil,
+	return &Page{codec: c, layout: layoutOf(base, t),
 		hasCache: fieldProblem(base, t, map[reflect.Type]bool{}, isCache) != ""}
 }
 
@@ -49,13 +47,6 @@ func (p *Page) Decode(page []byte, ptr any) error {
 	return a.apply(p.layout, reflect.ValueOf(ptr).Elem())
 }
 
-func (p *Page) split(page []byte) (*annotation, []byte, error) {
-	if !p.mayAnnotate {
-		return nil, page, nil
-	}
-	return splitPage(page)
-}
-
 // WithoutAnnotation returns a page as cluster version 1 stores it.
 func (p *Page) WithoutAnnotation(page []byte) []byte {
 	if _, value, err := p.split(page); err == nil {
@@ -65,10 +56,13 @@ func (p *Page) WithoutAnnotation(page []byte) []byte {
 }
 
 // Encode returns the page for the value that ptr points to. It fails if that would be decoded as another
-// value, unless the methods of a type or a custom codec want it so. The result is not nil.
+// value, unless the methods of a type want it so, or a custom codec omits a field. The result is not nil.
 func (p *Page) Encode(ptr any) ([]byte, error) {
 	e, err := p.encode(reflect.ValueOf(ptr).Elem())
-	return joinPage(e.annotation, e.value), err
+	if err != nil {
+		return nil, err
+	}
+	return join(p.header(e.annotation), e.value), nil
 }
 
 // encoded is a value in the parts of its page.
@@ -77,20 +71,26 @@ type encoded struct {
 	annotation        *annotation
 	decoded           reflect.Value // from value alone; invalid if it was not needed
 	hasUnportableTime bool
+	isTooDeep         bool // a custom codec has accepted what may be a cycle, so nothing else may walk it
 }
 
 func (p *Page) encode(v reflect.Value) (e encoded, err error) {
-	if e.value, err = p.marshal(v); err != nil || p.layout.isExact && p.mayAnnotate {
+	if e.value, err = p.marshal(v); err != nil || p.layout.isExact {
 		return e, err
 	}
-	var n annotator
-	if p.mayAnnotate && !EncodesNatively(p.codec, p.layout.t) {
-		if e.annotation, err = n.annotate(p.layout, v, unchanged); !errors.Is(err, errMustDecode) {
-			e.hasUnportableTime = n.hasUnportableTime
-			return e, err
-		}
+	if bytes.HasPrefix(e.value, p.marker()) {
+		return e, fmt.Errorf("its encoding begins with the reserved bytes %q", p.marker())
 	}
-	if e.decoded, err = p.unmarshal(e.value); err != nil || !p.mayAnnotate {
+	var n annotator
+	if p.layout.codec == nil {
+		var s scanner
+		s.scan(p.layout, v)
+		e.isTooDeep = s.isTooDeep
+	} else if e.annotation, err = n.annotate(p.layout, v, unchanged); !errors.Is(err, errMustDecode) {
+		e.hasUnportableTime = n.hasUnportableTime
+		return e, err
+	}
+	if e.decoded, err = p.unmarshal(e.value); err != nil || e.isTooDeep {
 		return e, err
 	}
 	e.annotation, err = n.annotate(p.layout, v, e.decoded)
@@ -101,7 +101,7 @@ func (p *Page) encode(v reflect.Value) (e encoded, err error) {
 func (p *Page) marshal(v reflect.Value) (b []byte, err error) {
 	ptr := v.Addr()
 	c := p.layout.codec
-	if c == nil || deref(p.layout.t) == timeType {
+	if c == nil {
 		b, err = p.codec.Marshal(ptr.Interface())
 	} else if err = checkValue(c, ptr, maxDepth); err != nil {
 		err = fmt.Errorf("%s %w", ptr.Type(), err)
@@ -135,7 +135,11 @@ func (p *Page) Settle(v reflect.Value, o SettleOptions) (page []byte, isRewritte
 	if err != nil {
 		return nil, false, err
 	}
-	if o.OmitsAnnotations && e.annotation != nil {
+	var header []byte
+	if !o.OmitsAnnotations {
+		header = p.header(e.annotation)
+	}
+	if header == nil && e.annotation != nil { // what it has is lost, and v must lose it now
 		e.annotation = nil
 		if !e.decoded.IsValid() {
 			if e.decoded, err = p.unmarshal(e.value); err != nil {
@@ -149,7 +153,7 @@ func (p *Page) Settle(v reflect.Value, o SettleOptions) (page []byte, isRewritte
 		if err := e.annotation.apply(p.layout, e.decoded); err != nil {
 			return nil, false, err
 		}
-		if o.HasCache && p.Fingerprint(v, nil) != 0 { // a custom codec may accept a cycle
+		if o.HasCache && !e.isTooDeep {
 			r.set(v, e.decoded)
 		} else {
 			v.Set(e.decoded)
@@ -157,7 +161,7 @@ func (p *Page) Settle(v reflect.Value, o SettleOptions) (page []byte, isRewritte
 	case e.hasUnportableTime:
 		r.set(v, unchanged)
 	}
-	return joinPage(e.annotation, e.value), e.decoded.IsValid() || e.hasUnportableTime, nil
+	return join(header, e.value), e.decoded.IsValid() || e.hasUnportableTime, nil
 }
 
 // Fingerprint returns the fingerprint of the addressable v. It adds the memory that v refers to to aliases,

@@ -10,13 +10,17 @@ import (
 // KeepUnknown returns page with the fields of its predecessor old that only a newer program knows, and with
 // their annotations. m is the result of MergerOf for the type of p, or nil.
 func (p *Page) KeepUnknown(m *Merger, old, page []byte) []byte {
+	if m == nil {
+		return page
+	}
 	oldAnnotation, before, err := p.split(old)
-	if m == nil || err != nil {
+	if err != nil {
 		return page
 	}
 	a, value, _ := p.split(page) // this program has encoded it
 	after := m.KeepUnknown(p.layout.t, before, value)
-	return joinPage(m.keepAnnotations(p.layout.t, annotated{oldAnnotation, before}, annotated{a, after}), after)
+	a = m.keepAnnotations(p.layout.t, annotated{oldAnnotation, before}, annotated{a, after})
+	return join(p.header(a), after)
 }
 
 // annotated is an encoded value with its annotation, which may be nil.

@@ -271,8 +271,8 @@ func touch(v reflect.Value) {
 	}
 }
 
-// After any write, a state is the same in memory as after a move, and behaves the same. Unless the cluster
-// version or a custom codec rules it out, it is also what the handler has stored.
+// After any write, a state is the same in memory as after a move, and behaves the same. From cluster
+// version 2 on, it is also what the handler has stored.
 func TestDrawnStatesSurviveAMove(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		for range 10 { // a drawn state is small
@@ -312,13 +312,13 @@ func checkDrawnState(d *drawer) {
 	written := observed(v)
 	changes, err := st.Take()
 	if err != nil {
-		// JSON cannot decode a big.Int in a map, where it is not addressable.
+		// JSON cannot decode a big.Int in a map, where it is not addressable. Package gob refuses much.
 		if c == actor.CBOR || c == actor.JSON && !strings.Contains(written, "big ") || !strings.Contains(err.Error(), "field") {
 			d.Fatalf("%T refuses %s, %s: %v", c, typ.State, written, err)
 		}
 		return
 	}
-	if cluster == 2 && c != (gobCodec{}) {
+	if cluster == 2 {
 		check("after the write", v, written)
 	}
 	for _, ch := range changes {

@@ -3,6 +3,7 @@ package host_test
 import (
 	"bytes"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/big"
@@ -216,6 +217,52 @@ func TestOwnMarshalerDecidesAtTheWrite(t *testing.T) {
 		*x.state().Price.cents = 700 // a query
 		x.want("200", func(s *state) any { return *s.Price.cents })
 	}
+}
+
+// maskingCodec stands for a codec that encrypts.
+type maskingCodec struct{}
+
+func mask(b []byte) []byte {
+	for i := range b {
+		b[i] ^= 0x80
+	}
+	return b
+}
+
+func (maskingCodec) Marshal(v any) ([]byte, error) {
+	b, err := json.Marshal(v)
+	return mask(b), err
+}
+
+func (maskingCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(mask(data), v) }
+
+func TestCustomCodecIsNotBypassed(t *testing.T) {
+	type visit struct {
+		At       time.Time
+		Guests   any
+		Password string `json:"-"`
+	}
+	type state struct{ Visits map[string]visit }
+	x := newOwner(t, actor.Options[state]{Codec: maskingCodec{}}, 2, nil)
+	x.write(func(s *state) { s.Visits = map[string]visit{"alice": {march, 3, "hunter2"}} })
+	x.want(`Europe/Oslo int ""`, func(s *state) any {
+		v := s.Visits["alice"]
+		return fmt.Sprintf("%s %T %q", v.At.Location(), v.Guests, v.Password)
+	})
+	page := string(x.pages["Visits"].Data)
+	if !strings.HasPrefix(page, "\xff\xc1annotated\x00") || strings.Contains(page, "alice") {
+		t.Errorf("got the page %q, want the marker and no plain text", page)
+	}
+}
+
+func TestBytesThatLookLikeAnAnnotationAreRefused(t *testing.T) {
+	type state struct{ Data raw }
+	x := newOwner(t, actor.Options[state]{Codec: actor.Binary}, 2, nil)
+	x.write(func(s *state) { s.Data = raw("\xff\xa0") })
+	if err := x.tryWrite(func(s *state) { s.Data = raw("\xff\xc1annotated\x00") }); err == nil {
+		t.Error("the marker is stored, want an error")
+	}
+	x.want("[255 160]", func(s *state) any { return s.Data })
 }
 
 func TestChangesOutsideOfAWriteAreUndone(t *testing.T) {
