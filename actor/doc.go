@@ -40,12 +40,12 @@
 // may be lost. To keep a field but hide it from JSON, write `json:"-" cbor:"name"`. Functions,
 // channels and mutexes need no tag, and a custom Codec is not checked.
 //
-// Each call sees the state that it would see after the key has moved. A state keeps the
-// zones of times, the types of values in interfaces, and the difference between nil and empty. A write
-// that cannot be kept fails, and names the field: an interface must not hold a type of the application.
-// When a handler returns, times lose their monotonic readings, and time.Local becomes the zone that it
-// stands for. Pointers, slices and maps that share memory get copies. A value with its own marshaling
-// methods becomes what they decode.
+// Each call sees the state that it would see after the key has moved. A state keeps the zones of
+// times, the types of values in interfaces, and the difference between nil and empty. A write that
+// cannot be kept fails, and names the field: an interface must not hold a type of the application.
+// When a handler returns, times lose their monotonic readings, and time.Local becomes the zone that
+// it stands for. Pointers, slices and maps that share memory get copies. A value with its own
+// marshaling methods becomes what they decode.
 //
 // The container types [Map], [List] and [Blob] have a page for each entry or block, so that a small
 // change of a big state stays small on the wire. A container is a field of the state, or of a struct
