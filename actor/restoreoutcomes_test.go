@@ -149,15 +149,18 @@ func TestRestoreOfOutcomesOfDeletedKey(t *testing.T) {
 func TestRepeatGetsNoOutcomeDuringRestore(t *testing.T) {
 	x := newTickets(actor.Options[steps]{})
 	bubble(t, 1, x.types, func(t *testing.T, c *chainmailtest.Cluster) {
-		x.number(t, c, 0)
+		for id := range ticketsKept {
+			x.number(t, c, id)
+		}
 		must(0, c.Any().Admin().Messages().Pause(t.Context()))
-		for id, want := range []error{rpc.ErrUnknownOutcome, rpc.ErrUnavailable} {
+		for id, want := range map[int]error{0: rpc.ErrUnknownOutcome, ticketsKept: rpc.ErrUnavailable} {
 			if _, err := x.take.Ask(t.Context(), c, "k", 0, rpc.WithIdempotencyKey(fmt.Sprint(id))); !errors.Is(err, want) {
 				t.Errorf("call %d: got %v, want %v", id, err, want)
 			}
 		}
+		time.Sleep(time.Second) // the calls have begun a move; if that did not wait, virtual time would stand still
 		must(0, c.Any().Admin().Messages().Resume(t.Context()))
-		x.wantEachOnce(t, "after the pause", c, 2)
+		x.wantEachOnce(t, "after the pause", c, 2*ticketsKept)
 	})
 }
 

@@ -61,6 +61,9 @@ func (h *Host) runMoveOutcomes(e *protocol.Execute) *protocol.Executed {
 	if err != nil {
 		return failed(e, err)
 	}
+	if e.Delivery.Paused { // nothing could be removed, so the same records would be written again and again
+		return waitsForSnapshot(e)
+	}
 	// An outcome that cannot be removed at this version stays, and is saved again later.
 	saved = slices.DeleteFunc(saved, func(m dedup.Moving) bool { return !messages.MayStep(e, m.Version) })
 	if len(saved) > 0 && !h.hasPreImages(h.activation(e), e) && !dedup.SkipsPreImages(e) {
