@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -19,8 +20,14 @@ type attempt struct {
 	count    int    // step.Attempts
 	metadata string
 	cancel   context.CancelFunc
+	end      func() // of host.Turn.BeginAttempt
+	// isAwaited is set once the run would wait for the function anyway. Its result then counts even
+	// after the timeout.
+	isAwaited atomic.Bool
 
-	result result // once it has returned or timed out
+	// These are set once it has returned or timed out.
+	result      result
+	isAbandoned bool // the function had not returned
 }
 
 func stepID(h *host.Turn, nonce uint64, name string) string {
@@ -39,17 +46,24 @@ func (a *attempt) run(ctx context.Context, h *host.Turn) result {
 		timeout = time.After(a.retry.Timeout)
 	}
 	returned := make(chan result, 1)
-	go protect(stepLabel(a.name), func() { returned <- a.call(ctx, h) }, func(f *fault) {
-		returned <- result{Error: f.reason, Code: protocol.AppPanic}
-	})
+	go func() {
+		defer a.end()
+		protect(stepLabel(a.name), func() { returned <- a.call(ctx, h) }, func(f *fault) {
+			returned <- result{Error: f.reason, Code: protocol.AppPanic}
+		})
+	}()
 	select {
 	case r := <-returned:
 		// A function that obeys its context races with the timer. The outcome must not depend on that.
-		if ctx.Err() != context.DeadlineExceeded {
+		if ctx.Err() != context.DeadlineExceeded || a.isAwaited.Load() {
 			return r
 		}
 	case <-timeout:
 		<-ctx.Done() // otherwise the deferred done could come first, and the function would see Canceled
+		if a.isAwaited.Load() {
+			return <-returned
+		}
+		a.isAbandoned = true
 	}
 	return failure(h.Type(), fmt.Errorf("attempt %d has not returned within its Timeout of %s: %w",
 		a.count, a.retry.Timeout, context.DeadlineExceeded))
@@ -83,6 +97,9 @@ func (s *state) stepOf(a *attempt) (step, bool) {
 // returns nil if the step is running, or has to wait for its backoff or for a slot of its Limit.
 func (t *turn) beginAttempt(r *request, s step) (*attempt, *fault) {
 	switch {
+	case t.repeats[r.name]:
+		delete(t.repeats, r.name)
+		s.Due = t.remind(stepReminder+r.name, outcomeTimeout)
 	case s.Status != Waiting || s.Due != 0:
 		return nil, nil
 	case r.limit != nil && !s.HasSlot:
@@ -94,15 +111,27 @@ func (t *turn) beginAttempt(r *request, s step) (*attempt, *fault) {
 	if !s.HasSlot {
 		s.Tag = "" // a new program has removed its Limit
 	}
+	if t.tracksAbandoned() {
+		t.Run.Member = t.host.Member()
+	}
 	t.putStep(r.name, s)
-	return &attempt{request: r, nonce: t.Run.Nonce, count: s.Attempts, metadata: t.Metadata}, nil
+	a := &attempt{request: r, nonce: t.Run.Nonce, count: s.Attempts, metadata: t.Metadata, end: func() {}}
+	a.isAwaited.Store(s.IsCanceled)
+	if isForwardStep(r.name) {
+		// This comes before the commit, because a new owner may ask for the attempt right after that.
+		a.end = t.host.BeginAttempt(a.nonce, a.name)
+	}
+	return a, nil
 }
 
 // endAttempt records the result of an attempt. It returns a fault if the run must be paused.
 func (t *turn) endAttempt(a *attempt) *fault {
-	s, isAwaited := t.stepOf(a)
+	s, isCurrent := t.stepOf(a)
+	if isCurrent && a.isAbandoned {
+		t.noteAbandoned(a.name)
+	}
 	switch {
-	case !isAwaited: // the run has stopped waiting, or this commit is being repeated
+	case !isCurrent: // the run has stopped waiting, or this commit is being repeated
 		return nil
 	case a.result.Code == 0:
 		t.host.Count(eventStepSucceeded)
@@ -149,17 +178,26 @@ func (t *turn) retryLater(name string, s step, r result, backoff time.Duration) 
 	t.Run.Restarts = ""
 }
 
-// onAttemptLost handles a step that is marked as running, but whose attempt has ended with its
+// onAttemptLost handles a step that is marked as running, but whose attempt was abandoned with its
 // activation.
 func (t *turn) onAttemptLost(name string, s step) {
-	if s.IsCanceled {
+	t.noteAbandoned(name)
+	switch {
+	case !s.IsCanceled:
+		if t.Run.Status != Running { // its next attempt may be far away
+			t.releaseSlot(&s)
+		}
+		s.Status = Waiting
+		t.putStep(name, s)
+	case t.needsOutcome(name) && !t.Run.HasOutcome:
+		// Only another attempt with the same StepID can tell whether the step has taken effect. It
+		// stays Running, so each round comes here until a replay has reached it or the run has an outcome.
+		if t.repeats == nil {
+			t.repeats = map[string]bool{}
+		}
+		t.repeats[name] = true
+	default:
 		t.endStep(name, s, ownFailure(codeCanceled))
-		return
 	}
-	if t.Run.Status != Running { // its next attempt may be far away
-		t.releaseSlot(&s)
-	}
-	s.Status = Waiting
-	t.putStep(name, s)
 	t.wake()
 }

@@ -13,7 +13,7 @@ import (
 // always be recorded as ended, and a run can always be paused, canceled and compensated.
 const (
 	// maxRunBytes is the hard limit. The rest of a state is for what is not counted: the header, the
-	// error and the reminders of the run, and the compensation that is open.
+	// error and the reminders of the run, the compensation that is open, and state.Abandoned.
 	maxRunBytes = protocol.MaxStateBytes - 32<<10
 	// maxValueBytes is the maximum size of an encoded input, output, signal or result. Each must fit
 	// into a durable message.

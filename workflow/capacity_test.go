@@ -19,7 +19,7 @@ func TestSizesAreUpperBounds(t *testing.T) {
 	}
 	const number, when = math.MaxUint32, math.MaxInt64
 	text := strings.Repeat("x", 300)
-	tag := (&state{Run: header{Nonce: math.MaxUint64, Sequence: number}}).newTag(undoPrefix)
+	tag := markedUndoable((&state{Run: header{Nonce: math.MaxUint64, Sequence: number}}).newTag(undoPrefix))
 	check := func(what string, stored, counted int) {
 		if stored > counted {
 			t.Errorf("%s takes %d bytes, and %d are counted", what, stored, counted)

@@ -30,12 +30,15 @@ func (o *origin) acceptInput(input string) string {
 }
 
 // childRequest returns the message that asks the child of an open step to reply.
-func (s *step) childRequest() messages.Message {
+func (t *turn) childRequest(s *step) messages.Message {
 	m := messages.Message{To: s.target(), Method: joinMethod, Body: []byte(s.InputDigest), Tag: s.Tag, OnFailure: replyMethod}
 	if s.IsCanceled && s.HasUndo {
 		m.Method = abortMethod
 	} else if s.IsCanceled {
 		m.Method = leaveMethod
+	}
+	if s.IsCanceled && t.Run.Status != Terminated && t.willCompensate() && t.tracksAbandoned() {
+		m.CauseCode = ownFailure(codeCanceled).Code // see header.ParentCompensates
 	}
 	return m
 }
@@ -93,9 +96,9 @@ func (t *turn) onLeave(digest []byte) error {
 	switch {
 	case t.Run.Status.HasEnded():
 		return t.onJoin(digest)
-	case isLast && t.Origin.IsChild:
-		t.cancel(codeCanceled)
-	case mustUndo: // if the run continued, its effect would outlast the parent that has to undo it
+	case isLast && t.Origin.IsChild,
+		mustUndo: // if the run continued, its effect would outlast the parent that has to undo it
+		t.Run.ParentCompensates = t.Run.ParentCompensates || t.host.Received().CauseCode != 0
 		t.cancel(codeCanceled)
 	default:
 		t.host.Post(t.removeParent(parent, ownFailure(codeCanceled)))

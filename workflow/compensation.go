@@ -21,6 +21,10 @@ import (
 // its Call or Child has succeeded, or if its Step has begun an attempt, because an attempt that
 // fails may have had its effect too.
 //
+// It begins only when no attempt of the run's steps is running any more, on any member. That includes
+// attempts that have timed out, and those of a former owner. A member that has stopped, was removed,
+// or was unreachable for 5 minutes runs none. Info.WaitsFor names the step, and Workflow.Skip ends the wait.
+//
 // Compensations run one at a time, in the reverse order of their steps. Each is retried until it
 // succeeds or an operator calls Workflow.Skip. Meanwhile the run is Compensating, or Paused after an
 // error that would have failed a step.
@@ -122,8 +126,8 @@ func (u *undoFunc) untyped() *undoFunc { return u }
 // of the step that it undoes, and the argument of With. It runs like the function of a Step, at
 // least once, and takes a Retry and a Limit as options.
 //
-// f must also succeed if the step has had no effect. After a crash or a timeout, a request of that
-// step may still be on its way, so f should keep it from taking effect.
+// f must also succeed if the step has had no effect. A request of that step can outlive the
+// function or the process that has sent it, so f should keep it from taking effect.
 func NewUndoFunc[T any](name string, f func(ctx context.Context, stepID string, arg T) error,
 	opts ...StepOption) *UndoFunc[T] {
 	u := &UndoFunc[T]{undoFunc{name: name, argument: reflect.TypeFor[T](), options: collectOptions(opts)}}
@@ -331,9 +335,13 @@ func (s *state) retryCompensation() {
 	}
 }
 
-// skip gives up the current compensation. The operator names it, so that a repeated or late request
-// does not skip the next one.
+// skip gives up the current compensation, or the wait for a step before it. The operator names it, so
+// that a repeated or late request does not skip the next one.
 func (t *turn) skip(name string) error {
+	if t.skipAttempts(name) {
+		t.host.Warn("an operator stops waiting for an attempt", name)
+		return nil
+	}
 	current, undo, ok := t.currentCompensation()
 	switch named, _ := t.Steps.Get(name); {
 	case named.Status == Skipped:

@@ -199,6 +199,7 @@ func TestCancelEndsEveryRun(t *testing.T) {
 			}
 			must(0, w.Cancel(t.Context(), c, way))
 		}
+		must(0, w.Skip(t.Context(), c, "is in attempt 1", "x")) // the refund would wait for it
 		for way := range ways {
 			_, err := result(t, c, w, way)
 			wantError(t, err, workflow.ErrCanceled)
@@ -228,6 +229,7 @@ func TestCancelDuringTheLastStepIsTooLate(t *testing.T) {
 			must(0, w.Start(t.Context(), c, id, id))
 			awaitWait(t, c, w, id, "ship")
 			must(0, w.Cancel(t.Context(), c, id))
+			result(t, c, w, id)
 			wantStatus(t, c, w, id, status, "")
 			want(t, "is refunded", diary(t, c, id) != "", id == "more")
 		}

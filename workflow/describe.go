@@ -94,6 +94,12 @@ func (s *state) Summarize(workflow, id string) Info {
 		}
 		x.WaitsFor = append(x.WaitsFor, stepLabel(name)+" "+step.activity())
 	}
+	if s.awaitsAbandoned() {
+		for member, name := range s.Abandoned.All() {
+			x.WaitsFor = append(x.WaitsFor, stepLabel(name)+" "+abandonedActivity(member))
+		}
+		x.WaitsFor = x.WaitsFor[:min(len(x.WaitsFor), maxWaitsFor)]
+	}
 	return x
 }
 
@@ -105,6 +111,8 @@ func (s *step) activity() string {
 		awaited = "the signal " + strings.ReplaceAll(s.Signals, " ", " or ")
 	}
 	switch {
+	case s.Status == Running && s.IsCanceled && s.Due == 0:
+		return fmt.Sprintf("is canceled, and compensations wait until attempt %d has returned", s.Attempts)
 	case s.Status == Running && s.IsCanceled:
 		return fmt.Sprintf("is canceled, and attempt %d has until %s to return", s.Attempts, due)
 	case s.Status == Running:

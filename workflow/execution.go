@@ -3,6 +3,7 @@ package workflow
 import (
 	"context"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
@@ -22,7 +23,7 @@ import (
 //	execution  the host      the end of the work or the activation  the host
 //	branch     replay.spawn  its return, or the end of its replay   nobody
 //	attempt    start         its function's return, or its timeout  the run; see cancelTimeout
-//	function   attempt.run   its return                             the attempt, until its timeout
+//	function   attempt.run   its return                             the attempt, until its timeout; see abandoned.go
 type execution struct {
 	def      *definition
 	host     *host.Turn
@@ -33,7 +34,8 @@ type execution struct {
 	running  map[string]*attempt // by the name of the step
 	returned []*attempt          // their results are not committed yet
 	results  chan *attempt
-	hasBegun bool // a round was committed
+	reports  map[string]string // of watchAbandoned; they are not committed yet
+	hasBegun bool              // a round was committed
 }
 
 // round lists what an execution has to do after a commit.
@@ -43,8 +45,11 @@ type round struct {
 	canceled []*attempt
 	obsolete []*attempt // the run no longer waits for them
 
+	abandoned map[string]string // state.Abandoned, if the run waits for it
+
+	nonce    uint64 // header.Nonce
 	sequence uint64 // header.Sequence
-	mustPoll bool   // a step waits for room in the outbox
+	mustPoll bool   // a step waits for room in the outbox, or is in turn.repeats
 	hasWork  bool
 }
 
@@ -81,6 +86,9 @@ func (d *definition) execute(ctx context.Context) error {
 		switch next, err := x.commit(); {
 		case err == nil && !next.hasWork:
 			return nil
+		case err == nil && next.abandoned != nil:
+			x.apply(next)
+			x.reports = x.watchAbandoned(next)
 		case err == nil:
 			x.apply(next)
 			x.collect(next)
@@ -107,7 +115,7 @@ func (x *execution) commit() (*round, error) {
 	ctx, done := context.WithTimeout(x.ctx, commitTimeout)
 	defer done()
 	next := new(round)
-	return next, x.host.Do(ctx, func(ctx context.Context, s any) error {
+	err := x.host.Do(ctx, func(ctx context.Context, s any) error {
 		select {
 		case <-x.host.Changed(): // this turn sees those changes
 		default:
@@ -115,10 +123,21 @@ func (x *execution) commit() (*round, error) {
 		t := x.def.newTurn(ctx, s.(*state))
 		x.advance(t, next)
 		t.isWoken = false
+		if t.awaitsAbandoned() {
+			next.abandoned = maps.Collect(t.Abandoned.All())
+		}
+		next.nonce = t.Run.Nonce
 		next.sequence = t.Run.Sequence
+		next.mustPoll = next.mustPoll || len(t.repeats) > 0
 		next.hasWork = t.hasWork()
 		return nil
 	})
+	if err != nil {
+		for _, a := range next.starts { // they never start
+			a.end()
+		}
+	}
+	return next, err
 }
 
 // advance stores what has happened since the last round, and decides what happens next.
@@ -136,6 +155,7 @@ func (x *execution) advance(t *turn, next *round) {
 			t.pause(f)
 		}
 	}
+	t.updateAbandoned(x.reports)
 	// The counts may match by chance if a commit with an unknown outcome has begun a compensation.
 	if t.Run.RunningSteps > len(x.running) || t.Run.HasOutcome && t.Run.RunningSteps == 1 {
 		for name, s := range t.openSteps {
@@ -197,10 +217,14 @@ func (x *execution) checkAttempts(t *turn, next *round) {
 		return
 	}
 	for _, a := range x.running {
-		if s, isAwaited := t.stepOf(a); !isAwaited {
+		switch s, isCurrent := t.stepOf(a); {
+		case !isCurrent:
 			next.obsolete = append(next.obsolete, a)
-		} else if s.IsCanceled {
-			next.canceled = append(next.canceled, a)
+		case s.IsCanceled:
+			a.isAwaited.Store(t.precedesCompensation(a.name))
+			if s.Due == 0 || !t.needsOutcome(a.name) { // see outcomeTimeout
+				next.canceled = append(next.canceled, a)
+			}
 		}
 	}
 }
@@ -222,6 +246,7 @@ func (s *state) noteInterruption(now int64, process uint64) {
 func (x *execution) apply(next *round) {
 	x.hasBegun = true
 	x.returned = nil
+	x.reports = nil
 	for _, a := range next.canceled {
 		a.cancel()
 	}

@@ -108,8 +108,18 @@ func (t *turn) endStep(name string, s step, r result) step {
 	return s
 }
 
-// cancelTimeout is how long a run waits for an attempt whose context it has canceled.
-const cancelTimeout = time.Minute
+const (
+	// cancelTimeout is how long a run waits for an attempt whose context it has canceled, unless a
+	// compensation may follow.
+	cancelTimeout = time.Minute
+	// outcomeTimeout is how long an attempt keeps its context if the run needs its outcome. A request
+	// that is aborted may still take effect, and a function that waits for its context must end.
+	outcomeTimeout = 2 * time.Minute
+)
+
+func notReturned(d *host.Type) result {
+	return failure(d, fmt.Errorf("%w, and the attempt has not returned", ErrCanceled))
+}
 
 // interruptSteps ends the open steps whose names match. A step that may be taking effect is only
 // told to stop, because its outcome decides whether and when it is compensated.
@@ -127,18 +137,22 @@ func (t *turn) interruptSteps(match func(name string) bool) {
 		}
 		if s.Kind == KindChild && !wasCanceled {
 			// A child that has started is not stopped by withdrawing its start message.
-			t.host.Post(s.childRequest())
+			t.host.Post(t.childRequest(&s))
 		}
 		switch {
 		case s.isMessage() && !t.host.Knows(s.Type): // no reply will come
 			t.endStep(name, s, result{Error: "no member has the type " + s.Type + " any more", Code: protocol.AppUnknown})
 		case wasCanceled:
-			// It was told to stop before, and its cancelTimeout must not start again.
+			// It was told to stop before, and its timeout must not start again.
 		case s.isMessage():
 			// The message may have run already. Only the reply tells, so the step stays open.
 			t.putStep(name, s)
-		case s.Status == Running: // the execution cancels its context
-			s.Due = t.remind(stepReminder+name, cancelTimeout)
+		case s.Status == Running: // see execution.checkAttempts for its context
+			if t.needsOutcome(name) {
+				s.Due = t.remind(stepReminder+name, outcomeTimeout)
+			} else if !t.precedesCompensation(name) {
+				s.Due = t.remind(stepReminder+name, cancelTimeout)
+			}
 			t.putStep(name, s)
 		default:
 			// No attempt or message is under way, so there is no outcome to wait for.
@@ -155,8 +169,9 @@ func (t *turn) onStepDue(name string) {
 	s, _ := t.Steps.Get(name)
 	switch {
 	case s.Due == 0:
-	case s.Status == Running:
-		t.endStep(name, s, failure(t.def.typ, fmt.Errorf("%w, and the attempt has not returned", ErrCanceled)))
+	case s.Status == Running && !t.precedesCompensation(name):
+		t.noteAbandoned(name) // a parent that compensates may still join
+		t.endStep(name, s, notReturned(t.def.typ))
 	case s.Kind == KindSleep:
 		t.endStep(name, s, result{})
 	default:
@@ -220,6 +235,9 @@ func withMetadata(ctx context.Context, metadata string) context.Context {
 // send sends the durable message with which a step calls an actor or starts a child run.
 func (t *turn) send(name string, s *step, body string) error {
 	s.Tag = t.newTag(name)
+	if s.Kind == KindChild && t.tracksAbandoned() && (s.HasUndo || t.isUndoable()) {
+		s.Tag = markedUndoable(s.Tag)
+	}
 	o := host.SendOptions{OnFailure: t.def.reply, Tag: s.Tag, IsExempt: true}
 	if s.Kind == KindCall {
 		o.ReplyTo = t.def.reply

@@ -54,11 +54,13 @@ type turn struct {
 	ctx  context.Context
 	host *host.Turn
 	now  int64
+
+	repeats map[string]bool // canceled steps that need another attempt; see onAttemptLost
 }
 
 func (d *definition) newTurn(ctx context.Context, s *state) *turn {
 	h := host.Current(ctx)
-	return &turn{s, d, ctx, h, h.Now().UnixNano()}
+	return &turn{state: s, def: d, ctx: ctx, host: h, now: h.Now().UnixNano()}
 }
 
 // control applies an operation f, such as start or cancel, to a run's state, and returns the run's
@@ -141,6 +143,7 @@ func (t *turn) begin(input string) {
 		t.FirstInput = cmp.Or(t.FirstInput, t.Input)
 		t.Steps.Clear()
 		t.Compensations.Clear()
+		t.Abandoned.Clear()
 		t.closeAnswers()
 	}
 	t.Run = header{Status: Running, Nonce: rand.Uint64(), Version: t.def.Version, Started: t.now,
@@ -187,7 +190,7 @@ func (t *turn) resume() {
 	t.Run.Restarts = ""
 	for name, s := range t.openSteps {
 		if s.Kind == KindChild {
-			t.host.Post(s.childRequest())
+			t.host.Post(t.childRequest(&s))
 		} else if s.Kind == KindStep && s.Tag != "" && !s.HasSlot {
 			s.Tag = ""
 			t.putStep(name, s)
@@ -283,7 +286,8 @@ func (t *turn) conclude() {
 	cancelCode := cmp.Or(t.Run.CancelCode, t.Run.LateCancelCode)
 	switch {
 	case !t.Run.HasOutcome || t.Run.Status.HasEnded() || t.Run.Status == Paused:
-	case t.Run.OpenSteps > 0: // they may still take effect, and a compensation must come after that
+	case t.Run.OpenSteps > 0 || t.awaitsAbandoned():
+		// They may still take effect, and a compensation must come after that.
 	case t.Run.ContinuesAsNew && cancelCode != 0: // the function has completed its work, so nothing is undone
 		t.setOutcome(ownFailure(cancelCode))
 		t.end(Canceled)

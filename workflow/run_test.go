@@ -216,7 +216,10 @@ func TestAttemptEndsAtItsTimeout(t *testing.T) {
 	var attempts atomic.Int32
 	work := func(ctx context.Context, what string) {
 		actor.Dependency[*world](ctx).add(ctx, what)
-		if attempts.Add(1) != 4 {
+		switch attempts.Add(1) {
+		case 1, 2:
+			time.Sleep(30 * time.Second) // the compensation waits for these
+		case 3:
 			<-testEnded
 		}
 	}

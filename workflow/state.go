@@ -65,6 +65,8 @@ type state struct {
 	Compensations actor.Map[uint64, string] `page:"Compensations"` // the names of those that are left, by step.Number
 	// The runs that wait for this one, by the ID in their tags.
 	Parents actor.Map[string, sender] `page:"Parents"`
+	// The members on which an abandoned attempt may still run, each with the name of one such step.
+	Abandoned actor.Map[string, string] `json:"-" page:"Abandoned"`
 
 	// isWoken is set when a turn makes the run Running. An execution that finds the run Running
 	// without it follows a crash or a move.
@@ -88,6 +90,9 @@ type header struct {
 	RunningSteps int    `json:"RunningSteps,omitempty"`
 	SkippedSteps int    `json:"SkippedSteps,omitempty"`
 
+	// Member has begun the last attempt. The steps that are Running belong to it.
+	Member string `json:"Member,omitempty"`
+
 	// See capacity.go.
 	HistoryBytes  int  `json:"HistoryBytes,omitempty"`  // of Steps, Compensations and Answers
 	ClosedBytes   int  `json:"ClosedBytes,omitempty"`   // of the Answers from before ContinueAsNew
@@ -99,6 +104,8 @@ type header struct {
 	CancelCode     uint16 `json:"CancelCode,omitempty"`
 	HasOutcome     bool   `json:"HasOutcome,omitempty"`     // the function is not called again, but steps may be open
 	ContinuesAsNew bool   `json:"ContinuesAsNew,omitempty"` // state.Result is the next input
+	// The parent that has canceled the run waits for its end to run compensations.
+	ParentCompensates bool `json:"ParentCompensates,omitempty"`
 
 	// Passed is above the EndNumber of each step after which the function has begun all steps that it
 	// asked for. A step that a replay meets there and that is not in the history comes from a new program.
@@ -127,7 +134,9 @@ type origin struct {
 }
 
 // hasWork reports whether the run needs an execution.
-func (s *state) hasWork() bool { return s.Run.Status == Running || s.Run.RunningSteps > 0 }
+func (s *state) hasWork() bool {
+	return s.Run.Status == Running || s.Run.RunningSteps > 0 || s.awaitsAbandoned()
+}
 
 func (s *state) isCanceled() bool { return s.Run.CancelCode != 0 }
 

@@ -29,7 +29,7 @@ func Version(ctx Context) int { return ctx.x.run.Version }
 // result without calling f. f may do I/O, and may use actor.Dependency and actor.Node. It runs at
 // least once: again after an error, and after a crash before the commit. StepID is the same each
 // time. The context of f is canceled if the run moves to another member, is canceled or terminated,
-// or if the workflow function returns first.
+// or if the workflow function returns first. See Workflow.Cancel for when that is delayed.
 //
 // An error is retried as a Retry option says, by default without limit. The step fails with an *Error
 // after the last attempt, or at once if the error is in Options.Errors. A panic counts as a failed
@@ -90,6 +90,7 @@ type Retry struct {
 	FirstPause, MaxPause time.Duration
 	// Timeout bounds each attempt; default: none. Its context then ends, and it fails and frees its
 	// slot of a Limit. A function that has not returned keeps running, and its result is dropped.
+	// Compensations wait for it.
 	Timeout time.Duration
 }
 

@@ -306,8 +306,11 @@ func (w *Workflow[In, Out]) Result(ctx context.Context, a actor.Asker, id string
 
 // Cancel stops a run, also a paused one, and does not wait for its end. No more steps begin, and the
 // open ones are interrupted: waits end, children are canceled, and calls that have not taken effect
-// are withdrawn. The contexts of attempts are canceled, and they have a minute to return. The run is
-// then compensated, and ends as Canceled.
+// are withdrawn. The contexts of attempts are canceled. The run is then compensated, and ends as Canceled.
+//
+// Compensations wait until all attempts have returned; without any, the run waits for a minute. If
+// they may follow, the run also learns the outcome of a running Step that has none: its context is
+// canceled only after two minutes, and its attempt is repeated after a crash or a move.
 //
 // Cancel comes too late if a Pivot has begun, or if the function has returned. It also does if all
 // open steps still succeed, and the function then succeeds without another step, which that of a
@@ -335,7 +338,10 @@ func (w *Workflow[In, Out]) Resume(ctx context.Context, a actor.Asker, id string
 
 // Skip gives up the compensation that a run is waiting for, so that the others can run. The name is
 // that in Describe, such as "undo:charge". The history records it as Skipped, unless an attempt that
-// is under way still succeeds. Skip is safe to repeat. It fails with rpc.ErrRejected for any other name.
+// is under way still succeeds. Skip is safe to repeat.
+//
+// While compensations wait for an attempt that does not return, Skip takes the name of that step, and
+// ends the wait. It fails with rpc.ErrRejected for any other name.
 func (w *Workflow[In, Out]) Skip(ctx context.Context, a actor.Asker, id, compensation string) error {
 	_, err := w.skip.Ask(ctx, a, id, compensation)
 	return err

@@ -53,6 +53,7 @@ var servers = map[string]struct {
 	}},
 	"certificates": {Options{Cluster: "prod"}, map[string]Right{
 		"": nothing, operateToken: nothing, "chainmail://prod/client/a": Write, "chainmail://prod/admin/a": Operate,
+		"chainmail://prod/metrics/a": Metrics, "chainmail://other/metrics/a": nothing,
 		"chainmail://prod/member/dev": Operate, "chainmail://prod/member/stranger": nothing,
 		"chainmail://other/client/a": nothing, "chainmail://other/admin/a": nothing,
 		"chainmail://other/member/a": nothing, "chainmail://prod/root/a": nothing,

@@ -81,6 +81,7 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	s.follower = &follower{clusterView: k, sender: s.sender, reachability: s.reachability}
 
 	requestChanges.Handle(&k.mux, k.answerPoll)
+	requestAttempt.Handle(&k.mux, k.answerAttempt)
 	requestClock.Handle(&k.mux, s.timekeeper.answer)
 
 	tc.Advertise = c.Address

@@ -21,6 +21,7 @@ type sagaPlan struct {
 	VersionedKey string
 	Fails        bool
 	Continues    bool // it continues as new once, before its first call
+	IsSlow       bool // the first attempt to pay outlasts its timeout
 }
 
 // callLog has the calls that one saga has made, in the order of their effects.
@@ -30,6 +31,42 @@ type callLog struct{ Text string }
 type stepIDs struct {
 	mu  sync.Mutex
 	all map[string]map[string]bool
+
+	// payments has the saga of each attempt to pay that is running.
+	payments sync.Map // *payment -> string
+}
+
+// payment is an attempt to pay.
+type payment struct{ process context.Context }
+
+const (
+	payTime     = 100 * time.Millisecond
+	payTimeout  = time.Second
+	slowPayTime = 4 * time.Second
+)
+
+// pay is the external step of a saga. It ignores its context.
+func (s *stepIDs) pay(ctx context.Context, saga string, p sagaPlan) int {
+	attempt := &payment{internalmember.Of(actor.Node(ctx).(*chainmail.Node)).Caller.Closed}
+	s.payments.Store(attempt, saga)
+	defer s.payments.Delete(attempt)
+	if p.IsSlow && s.note("slow "+saga, "") == 0 {
+		s.note("slow "+saga, "begun")
+		time.Sleep(slowPayTime)
+	}
+	time.Sleep(payTime)
+	return s.note(saga, workflow.StepID(ctx))
+}
+
+// refund is the compensation of pay.
+func (s *stepIDs) refund(saga, id string) {
+	s.note("refund "+saga, id)
+	for attempt, of := range s.payments.Range {
+		// The goroutines of a killed member go on, unlike those of a real process.
+		if of == saga && attempt.(*payment).process.Err() == nil {
+			s.note("early refund "+saga, id)
+		}
+	}
 }
 
 func (s *stepIDs) note(step, id string) (count int) {
@@ -56,7 +93,7 @@ var (
 	confirmed   = workflow.NewSignal[actor.None]("confirmed")
 	stepLimit   = workflow.NewLimit("steps", 2)
 	undoPayment = workflow.NewUndoFunc("refund", func(ctx context.Context, stepID, saga string) error {
-		actor.Dependency[*stepIDs](ctx).note("refund "+saga, stepID)
+		actor.Dependency[*stepIDs](ctx).refund(saga, stepID)
 		return nil
 	}, stepLimit)
 	// childWorkflow makes one call for a saga.
@@ -81,9 +118,8 @@ func newSaga(steps ...string) *workflow.Workflow[sagaPlan, actor.None] {
 				return workflow.Child(ctx, "child", childWorkflow, "", [2]string{id, ""})
 			})
 			_, err = workflow.Step(ctx, name, func(ctx context.Context) (int, error) {
-				time.Sleep(100 * time.Millisecond)
-				return actor.Dependency[*stepIDs](ctx).note(id, workflow.StepID(ctx)), nil
-			}, stepLimit, undoPayment.With(id))
+				return actor.Dependency[*stepIDs](ctx).pay(ctx, id, p), nil
+			}, workflow.Retry{Timeout: payTimeout}, stepLimit, undoPayment.With(id))
 			_, childErr := child.Wait()
 			err = errors.Join(err, childErr)
 		case "wait":
@@ -127,8 +163,8 @@ type startedSaga struct {
 func (w *worker) driveSaga(n *chainmail.Node) {
 	if len(w.sagas) == 0 || w.rnd.IntN(2) == 0 {
 		w.n++
-		t := &startedSaga{id: fmt.Sprint(w.key, "/", w.n, "."), plan: sagaPlan{w.key, w.rnd.IntN(2) == 0, w.rnd.IntN(4) == 0},
-			began: w.f.phase()}
+		t := &startedSaga{id: fmt.Sprint(w.key, "/", w.n, "."), began: w.f.phase(),
+			plan: sagaPlan{w.key, w.rnd.IntN(2) == 0, w.rnd.IntN(4) == 0, w.n%4 == 0}}
 		if w.call(n, "start", func(ctx context.Context, a actor.Asker) error { return sagas[0].Start(ctx, a, t.id, t.plan) }) != nil {
 			return
 		}
@@ -199,6 +235,8 @@ func (w *worker) checkSaga(t *startedSaga) {
 		w.f.found.add("workflow", "saga %s with the plan %+v has entered %q: %+v", t.id, t.plan, text, h.Info)
 	case ids > 1 || ids == 0 && h.Status != workflow.Canceled:
 		w.f.found.add("workflow", "the external step of saga %s has run with %d IDs", t.id, ids)
+	case w.f.stepIDs.note("early refund "+t.id, "") > 0:
+		w.f.found.add("workflow", "saga %s was refunded while an attempt to pay was running", t.id)
 	case ids > 0 && isRefunded == (h.Status == workflow.Succeeded):
 		w.f.found.add("workflow", "saga %s was paid and has %s; refunded: %t", t.id, h.Status, isRefunded)
 	}

@@ -59,6 +59,7 @@ type Host struct {
 	lastJob atomic.Uint64
 
 	activations sync.Map // ID -> *activation
+	attempts    attempts
 
 	// Only Close locks closing exclusively. It keeps goroutines from starting afterwards.
 	closing sync.RWMutex
@@ -70,6 +71,7 @@ type Config struct {
 	Types        []*Type       // a result of TypesOf
 	Caller       *calls.Caller // has the member's ID and limits
 	Node         calls.Holder  // makes the calls of actors
+	Peers        Peers         // only workflows need it
 	Clock        Clock         // nil: time.Now
 	Retention    time.Duration // of the outcomes of calls with a caller's idempotency key
 	Incoming     []rpc.Interceptor
