@@ -165,7 +165,8 @@ func TestRestoreConfirmsNoLostSignal(t *testing.T) {
 		c.Skip(0)
 		must(member.Of(c.Any()).Restore(ctx, "order", "1", saved.Pages, true))
 		must(0, approved.Deliver(ctx, c, w, "1", "other"))
-		wantError(t, approved.Deliver(ctx, c, w, "1", "lost", rpc.WithIdempotencyKey("k")), rpc.ErrNotFound)
+		// The restore has undone the first outcome too, so the repeat is a new signal.
+		wantError(t, approved.Deliver(ctx, c, w, "1", "lost", rpc.WithIdempotencyKey("k")), workflow.ErrEnded)
 	}, w)
 }
 
