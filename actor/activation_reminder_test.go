@@ -111,3 +111,17 @@ func TestCallBetweenAttemptsKeepsRetryOfReminder(t *testing.T) {
 		r.attempts.want(t, "the messages of the attempts", "1", "1", "1")
 	})
 }
+
+func TestActivationsDoNotPostponePeriodicReminder(t *testing.T) {
+	const every = 10 * time.Second
+	r := newRearmer(1, func(ctx context.Context, _ *ticked, m *actor.Method[int, actor.None]) error {
+		return actor.Remind(ctx, "r", actor.Now(ctx).Add(every), every, m, 0)
+	})
+	bubble(t, 1, []actor.Registered{r.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		for range 8 {
+			must(r.touch.Ask(t.Context(), c, "k", actor.None{}))
+			time.Sleep(3 * time.Second) // in virtual time
+		}
+		r.attempts.want(t, "the ticks in 24 s", "0", "0")
+	})
+}

@@ -37,8 +37,10 @@ func StopTimer(ctx context.Context, name string) {
 // Remind sets a reminder, a durable timer that sends req to the actor's own method m at the given
 // time, and then repeatedly at the given interval. If the interval is 0, the message is sent once.
 // The reminder is stored with the state, so it survives crashes, moves and deactivation. It
-// replaces a reminder with the same name. If that one is due, and Remind is called by
-// Options.OnActivate, it first runs, with all its retries.
+// replaces a reminder with the same name.
+//
+// Options.OnActivate may set a reminder each time. A tick that is due then runs first, with all its
+// retries. If only the time differs, and is one interval from now, the stored reminder stays.
 //
 // Each message takes effect once. It is never early on the owner's clock, but it is late if the actor
 // could not run. Times that were missed meanwhile cause only one message. A message that fails is retried

@@ -53,8 +53,9 @@ func (t *Turn) setReminder(m *Method, name string, r messages.Reminder) error {
 		return fmt.Errorf("reminder %q of %s would never run, because the handler has called Delete; "+
 			"use Send with Delay", name, t.i.key)
 	}
+	now := t.i.h.Now()
 	return t.mutate(fmt.Sprintf("reminder %q", name), t.onSuccess(func() []protocol.Change {
-		next := t.replacement(m, name, r)
+		next := t.replacement(m, name, r, now)
 		if reflect.DeepEqual(next, t.reminder(name)) {
 			return nil
 		}
@@ -63,19 +64,20 @@ func (t *Turn) setReminder(m *Method, name string, r messages.Reminder) error {
 	}))
 }
 
-// replacement returns the reminder to store when the actor sets r, whose method is m.
-func (t *Turn) replacement(m *Method, name string, r messages.Reminder) messages.Reminder {
+// replacement returns the reminder to store when the actor has set r, whose method is m, at the time now.
+func (t *Turn) replacement(m *Method, name string, r messages.Reminder, now due.Wall) messages.Reminder {
+	// Before the handler is called, only OnActivate has run. The program does not choose when that
+	// happens, so it must not postpone a tick, nor cost one or its retries.
+	isOnActivate := !t.called
 	old := t.reminder(name)
-	isSameCron := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone && m.hasSameMessage(&r, &old)
+	isSameCron := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone
+	isSameInterval := isOnActivate && r.Every == old.Every && beginsAfterOneInterval(&r, now)
 	// Keep the stored reminder, with the count of its attempts. Replace it only if it is planned
 	// after the next tick, which a wrong clock causes.
-	if isSameCron && old.Planned <= r.Planned {
+	if (isSameCron || isSameInterval) && old.Planned <= r.Planned && m.hasSameMessage(&r, &old) {
 		return old.WithSuccessor(nil)
 	}
-	// Before the handler is called, only OnActivate has run. The program does not choose when that
-	// happens, so it must not cost a tick or its retries.
-	stored, now := t.storedReminder(name), t.i.h.Now()
-	if !t.called && stored.IsDue(now) {
+	if stored := t.storedReminder(name); isOnActivate && stored.IsDue(now) {
 		if r.Planned <= now && m.hasSameMessage(&r, &stored) { // r begins with the tick that is due already
 			r.Planned = nextTime(&r, now)
 		}
@@ -90,6 +92,13 @@ func (t *Turn) replacement(m *Method, name string, r messages.Reminder) messages
 		}
 	}
 	return r
+}
+
+// beginsAfterOneInterval reports whether r repeats, and its time was computed as the present plus its
+// interval. Such a reminder asks for a period, and not for certain times.
+func beginsAfterOneInterval(r *messages.Reminder, now due.Wall) bool {
+	tolerance := min(time.Second, r.Every/2) // the actor has read the clock a little earlier
+	return r.Planned.Time().Sub(now.Add(r.Every).Time()).Abs() < tolerance
 }
 
 // hasSameMessage reports whether old sends the same message as r, a new reminder for m. Another
