@@ -12,6 +12,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -45,9 +46,12 @@ func (c pinnedCluster) submitPaused(q admin.ChangeRequest) admin.Change {
 	return must(coordinator.Of(c.Node(0)).Pause(c.t.Context(), change.ID))
 }
 
-func (c pinnedCluster) wantUnavailable(key string) {
+// wantUnavailable writes through member i itself. A caller elsewhere may miss the refusal, if its
+// connection is new.
+func (c pinnedCluster) wantUnavailable(i int) {
 	c.t.Helper()
-	_, err := c.add.Ask(c.t.Context(), c.Node(0), key, 100)
+	must(0, coordinator.Of(c.Node(i)).Await(c.t.Context(), func(p *membership.Placement) bool { return p.Running != nil }))
+	_, err := c.add.Ask(c.t.Context(), c.Node(i), "till@"+c.Node(i).ID(), 100)
 	if !errors.Is(err, rpc.ErrUnavailable) || !strings.Contains(err.Error(), "neither joins nor leaves") {
 		c.t.Errorf("got %v, want ErrUnavailable with the reason", err)
 	}
@@ -77,7 +81,7 @@ func TestLeaderKeepsMemberThatDiesAfterItsFirstPinnedKey(t *testing.T) {
 func TestLeavingMemberTakesNoFirstPinnedKey(t *testing.T) {
 	withPinnedCluster(t, chainmailtest.Options{}, func(t *testing.T, c pinnedCluster) {
 		change := c.submitPaused(admin.ChangeRequest{Remove: []string{"m3"}})
-		c.wantUnavailable("till@m3")
+		c.wantUnavailable(3)
 		must(c.Node(0).Coordinator().Abort(t.Context(), change.ID))
 		c.wantSum("till@m3", 1, 1)
 	})
@@ -88,7 +92,7 @@ func TestJoiningMemberTakesNoPinnedKey(t *testing.T) {
 	withPinnedCluster(t, chainmailtest.Options{}, func(t *testing.T, c pinnedCluster) {
 		c.Standby(1)
 		change := c.submitPaused(admin.ChangeRequest{Add: []string{"m4"}})
-		c.wantUnavailable("till@m4")
+		c.wantUnavailable(4)
 		must(coordinator.Of(c.Node(0)).Resume(t.Context(), change.ID))
 		c.wantSum("till@m4", 1, 1)
 	})

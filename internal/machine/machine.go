@@ -44,12 +44,13 @@ type Network interface {
 // Reminders, TTLs and workflows go by the wall clocks of the majority; see member.Clock.
 type Clock interface{ Now() time.Time }
 
-// Disk wraps the durable writes of a member, to delay or fail them. file is "copies" for the store
-// of copies and "raft" for the Raft log. Write calls write at most once. If it returns an error,
-// the member stops. It must be safe for concurrent use.
+// Disk wraps the durable writes of a member, to delay or fail them. file is "raft" for the Raft log, and
+// "copies" for the store of copies. A batch of copies has a second half, "sync", which waits until it is
+// durable. The next batch may begin meanwhile. Write calls write at most once. If it returns an
+// error, the member stops. It must be safe for concurrent use.
 //
 // If it also has a method Space() (free, capacity uint64), the member takes these numbers of bytes
-// instead of those of the file system of its data directory.
+// instead of those of the file system of its data directory. If it is a vfs.FS of Pebble, it holds the copies.
 type Disk interface {
 	Write(file string, write func() error) error
 }

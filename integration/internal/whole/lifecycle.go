@@ -33,6 +33,9 @@ func (w injector) runLifecycle(x Step, ring []int) bool {
 	if !w.settle() {
 		return false
 	}
+	if x.PinsAt != nil {
+		return w.runWithPinnedKeys(x, ring)
+	}
 	w.injectLifecycleFault(x, ring)
 	return w.settle()
 }

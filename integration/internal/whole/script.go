@@ -207,6 +207,7 @@ func NewScript(seed uint64) *Script {
 	}
 	s.drawOutages(r)
 	s.drawClockJumps()
+	s.drawPinnedKeys()
 	return s
 }
 

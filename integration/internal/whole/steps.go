@@ -28,6 +28,8 @@ type Step struct {
 	Latency time.Duration
 	// DiskLoss is a second fault during the step Retire. It is nil in other steps.
 	DiskLoss *DiskLoss
+	// PinsAt is when the first victim gets pinned keys, relative to the fault. It is nil if it gets none.
+	PinsAt *time.Duration
 }
 
 // DiskLoss is the loss of a member's disk at some point of a change.
@@ -106,6 +108,9 @@ func (x Step) String() string {
 	s := fmt.Sprintf("%s: position %d", x.Kind, x.Who)
 	if x.Count > 0 {
 		s += fmt.Sprintf(", %d members, for %s, until %s, latency %s", x.Count, x.Lasts, x.Until, x.Latency)
+	}
+	if x.PinsAt != nil {
+		s += fmt.Sprintf(", with pinned keys at %s", *x.PinsAt)
 	}
 	if x.DiskLoss != nil {
 		s += fmt.Sprintf(", with the loss of a disk %+v", *x.DiskLoss)

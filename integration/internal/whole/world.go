@@ -180,12 +180,16 @@ func (w *world) configure(i int, m *member, c *chainmail.Config) {
 		c.Dependencies = []any{&w.stepIDs}
 		c.Incoming = []rpc.Interceptor{m.handlers.intercept}
 	}
+	if s.hasPinnedKeys() {
+		c.Types = append(c.Types, tills)
+	}
 	if !m.missingType {
 		c.Types = append(c.Types, w.types.typ)
 	}
 	c.Store = chainmail.StoreMemory
 	if s.Durable {
 		m.disk = newDisk()
+		m.disk.faultyPart = []string{"copies", "sync"}[s.Seed/2%2]
 		if s.HasSmallDisks {
 			m.disk.smallDir = m.dir
 		}
@@ -430,8 +434,9 @@ func (w *world) close() {
 
 // disk is a machine.Disk on which the writes of copies can hang or fail. It can also be full.
 type disk struct {
-	isFull   atomic.Bool
-	smallDir string // if not "", the disk is also full while this data directory has an archive
+	isFull     atomic.Bool
+	faultyPart string // the file of machine.Disk at which a write hangs or fails
+	smallDir   string // if not "", the disk is also full while this data directory has an archive
 
 	mu     sync.Mutex
 	free   chan struct{} // closed while it does not hang
@@ -461,7 +466,7 @@ func (d *disk) hang(on bool) {
 
 // Write waits while the disk hangs, even if the member stops. A system call would do the same.
 func (d *disk) Write(file string, write func() error) error {
-	if file != "copies" {
+	if file != d.faultyPart {
 		return write()
 	}
 	d.mu.Lock()
