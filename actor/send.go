@@ -52,7 +52,7 @@ type SendOption struct {
 	apply func(*host.SendOptions)
 }
 
-// Delay postpones a durable message by d, on the clock of the sender's owner. It then runs after
+// Delay postpones a durable message by d, in cluster time (see Now). It then runs after
 // the messages that were sent until then. A delayed message cannot be cancelled; use Remind for
 // that.
 func Delay(d time.Duration) SendOption {

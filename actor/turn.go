@@ -81,7 +81,7 @@ func (t *Turn) Stop() { t.t.Stop() }
 //
 // The numbers are not consecutive. They are at least the Unix time in microseconds, so they fit into
 // the 53 bits of a JSON number. A deleted key keeps its last number until the clock is 30 days past it. After
-// a declared loss, the next number is higher provided that the owner's clock has passed the lost one.
+// a declared loss, the next number is higher provided that the cluster time has passed the lost one.
 //
 // In a query, NextToken makes the query fail.
 func (t *Turn) NextToken() uint64 { return t.t.NextToken() }

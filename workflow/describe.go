@@ -33,7 +33,7 @@ type Info struct {
 // field or its own JSON encoding.
 type History struct {
 	Info
-	Now    time.Time       `json:"now"` // on the clock of the run's owner
+	Now    time.Time       `json:"now"` // the cluster time
 	Input  json.RawMessage `json:"input,omitempty"`
 	Output json.RawMessage `json:"output,omitempty"`
 	// Signals are those that the run has stored and not taken. Once it has ended, it never will.

@@ -45,7 +45,7 @@ const (
 	KindChild Kind = "child"
 )
 
-// state is the state of a run. Times are Unix times in nanoseconds, on the clock of the run's owner.
+// state is the state of a run. Times are Unix times in nanoseconds, in cluster time.
 // Encoded values may have fields that readers must not see, so watches and listings omit them.
 type state struct {
 	Run    header `page:"Run"`

@@ -21,7 +21,7 @@ type Client struct{ a actor.Asker }
 // New returns a Client that makes its calls through a.
 func New(a actor.Asker) Client { return Client{a} }
 
-// WithTTL makes the value of a Put or a CompareAndSwap expire after ttl, on the clock of the key's owner.
+// WithTTL makes the value of a Put or a CompareAndSwap expire after ttl, in cluster time (see actor.Now).
 // The key is then deleted, and watchers see that. A write without this option, or with a ttl of 0, never
 // expires. A negative ttl makes the call fail with rpc.ErrRejected.
 func WithTTL(ttl time.Duration) rpc.Option {

@@ -23,7 +23,7 @@ import (
 type State struct {
 	Holder string `page:"Holder"`
 	Token  uint64 `page:"Token"` // fencing token of the latest lease; increases with each new one, see actor.Turn.NextToken
-	Until  int64  `page:"Until"` // expiry as Unix time in milliseconds, on the owner's clock
+	Until  int64  `page:"Until"` // expiry as Unix time in milliseconds, see actor.Now
 }
 
 // Request is the request of Acquire. It asks for a lease of TTL milliseconds, or renews the lease

@@ -26,7 +26,7 @@ type Item struct {
 
 type taken struct {
 	Item  Item   `json:"Item"`
-	Until int64  `json:"Until"` // acknowledgement deadline as Unix time in milliseconds, on the owner's clock
+	Until int64  `json:"Until"` // acknowledgement deadline as Unix time in milliseconds, see actor.Now
 	Token uint64 `json:"Token"` // identifies this delivery
 }
 

@@ -40,6 +40,7 @@ type alarmReport struct {
 	Calls, Rings int
 	Member       string
 	Now          time.Time
+	Token        uint64 // only from set
 }
 
 // alarmType has the methods of a type of alarms.
@@ -52,7 +53,7 @@ type alarmType struct {
 func newAlarmType(name string, o actor.Options[alarmState]) alarmType {
 	typ := actor.NewType(name, o)
 	report := func(ctx context.Context, s *alarmState, _ actor.None) (alarmReport, error) {
-		return alarmReport{s.Calls, s.Rings, actor.Current(ctx).Member(), actor.Now(ctx)}, nil
+		return alarmReport{s.Calls, s.Rings, actor.Current(ctx).Member(), actor.Now(ctx), 0}, nil
 	}
 	ring := actor.Handle(typ, "ring", func(_ context.Context, s *alarmState, _ actor.None) (actor.None, error) {
 		s.Rings++
@@ -61,6 +62,7 @@ func newAlarmType(name string, o actor.Options[alarmState]) alarmType {
 	set := actor.Handle(typ, "set", func(ctx context.Context, s *alarmState, after time.Duration) (alarmReport, error) {
 		s.Calls++
 		r, _ := report(ctx, s, actor.None{})
+		r.Token = actor.Current(ctx).NextToken()
 		return r, actor.Remind(ctx, "ring", r.Now.Add(after), 0, ring, actor.None{})
 	})
 	return alarmType{typ, set, actor.Query(typ, "look", report)}
@@ -218,6 +220,20 @@ func TestWrongClockFromTheStartHarmsNothing(t *testing.T) {
 	}
 }
 
+// Two founders have no majority. Whichever clock is wrong, its correction expires nothing.
+func TestOneOfTwoFoundersHasWrongClock(t *testing.T) {
+	for _, offset := range []time.Duration{twoDays, -twoDays} {
+		t.Run(fmt.Sprint(offset), func(t *testing.T) {
+			withClocks(t, chainmailtest.Options{Members: 2}, []time.Duration{0, offset}, func(c *clockedCluster) {
+				c.write()
+				c.clocks[1].set(0)
+				time.Sleep(3 * time.Second)
+				c.wantUnharmed()
+			})
+		})
+	}
+}
+
 // Two clocks are never wrong at once, but a comparison can read both while they are.
 func TestClocksAreWrongInTurn(t *testing.T) {
 	withClocks(t, chainmailtest.Options{}, nil, func(c *clockedCluster) {
@@ -265,6 +281,9 @@ func TestAllClocksJump(t *testing.T) {
 				c.setAll(twoDays)
 				if n := c.listed(); n != 0 {
 					c.t.Errorf("a list has %d expired keys", n)
+				}
+				if r := must(movableAlarms.set.Ask(c.t.Context(), c, "new", time.Hour)); r.Token < uint64(r.Now.UnixMicro()) {
+					c.t.Errorf("got %+v, want a token from the cluster time", r)
 				}
 				c.setAll(-twoDays)
 				time.Sleep(time.Second)

@@ -11,6 +11,8 @@ type interval struct{ earliest, latest time.Time }
 
 func (i interval) contains(t time.Time) bool { return !t.Before(i.earliest) && !t.After(i.latest) }
 
+func byLatest(a, b interval) int { return a.latest.Compare(b.latest) }
+
 // nearest returns the time in i that is closest to t.
 func (i interval) nearest(t time.Time) time.Time {
 	switch {
@@ -89,7 +91,7 @@ func (v *clockVote) next(current time.Time) time.Time {
 
 // first returns the cluster time for a member that has just started. If no majority decides, it
 // takes the time that the others have kept. If they have just started too, it takes the earliest
-// clock, which expires nothing early. But a clock that shows less than passed has been reset.
+// clock, which expires nothing early. But it ignores clocks that show less than passed.
 func (v *clockVote) first(passed time.Time) time.Time {
 	candidates := v.times
 	if len(candidates) == 0 {
@@ -101,6 +103,6 @@ func (v *clockVote) first(passed time.Time) time.Time {
 	if len(candidates) == 0 {
 		return v.own
 	}
-	earliest := slices.MinFunc(candidates, func(a, b interval) int { return a.latest.Compare(b.latest) })
+	earliest := slices.MinFunc(candidates, byLatest)
 	return v.next(earliest.nearest(v.own))
 }

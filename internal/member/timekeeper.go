@@ -77,7 +77,7 @@ func (k *timekeeper) compare(p *membership.Placement) {
 	v, isAlone := k.vote(p, clockQuery{})
 	s := &clockState{own: v.own, isSole: len(p.Base) == 1 && p.Base[0].ID == k.ID}
 	if old == nil || old.isGuess {
-		s.cluster = v.first(lastChangeTime(p).Add(-time.Since(k.Clock.began)))
+		s.cluster = v.first(k.passedTime(p, &v))
 		s.isGuess = isAlone && !v.confirmsOwn()
 	} else {
 		s.cluster = k.confirm(p, old.cluster, v.next(old.cluster))
@@ -97,6 +97,18 @@ func (k *timekeeper) compare(p *membership.Placement) {
 	case !s.isWrong && wasWrong:
 		k.Logger.Info("the clock is right again", "member", k.ID)
 	}
+}
+
+// passedTime returns the origin of a time that the cluster is known to have reached, or the zero time.
+func (k *timekeeper) passedTime(p *membership.Placement, v *clockVote) time.Time {
+	if n := len(p.History); n > 0 {
+		return time.UnixMilli(p.History[n-1].StartedAt).Add(-time.Since(k.Clock.began))
+	}
+	if self, _ := p.Member(k.ID); len(k.Starts) == 1 && !self.Refilling && membership.In(p.Base, k.ID) {
+		// A new cluster has nothing to expire yet. With the latest clock, it stores no time that is early.
+		return slices.MaxFunc(v.clocks, byLatest).earliest
+	}
+	return time.Time{}
 }
 
 // confirm returns how far the cluster time moves from current towards next. A jump needs a second
@@ -235,11 +247,3 @@ func (k *timekeeper) sample(m membership.Member) {
 }
 
 func keepsClusterTime(m membership.Member) bool { return m.Supports.Has(upgrade.ClusterTime) }
-
-// lastChangeTime returns when the last change of the ring began, or the zero time.
-func lastChangeTime(p *membership.Placement) time.Time {
-	if len(p.History) == 0 {
-		return time.Time{}
-	}
-	return time.UnixMilli(p.History[len(p.History)-1].StartedAt)
-}

@@ -326,7 +326,9 @@ func (w *worker) remind(n *chainmail.Node) {
 
 // issued checks that a number is above all earlier ones of its kind.
 func (w *worker) issued(kind string, token uint64) {
-	if token <= w.tokens[kind] {
+	// After a declared loss, tokens rely on the cluster time. That can go back if many clocks differ.
+	mayGoBack := !w.f.script.clocksAgree() && w.f.script.hasStep(DeclareLost) && w.f.lostSince(phase{})
+	if token <= w.tokens[kind] && !mayGoBack {
 		w.f.found.add("token", "%s %d of %s was issued after %d", kind, token, w.key, w.tokens[kind])
 	}
 	w.tokens[kind] = max(w.tokens[kind], token)

@@ -13,7 +13,7 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// Wall is a wall-clock time on a key's owner, as Unix time in nanoseconds. It is used for expiry,
+// Wall is a point in cluster time, as Unix time in nanoseconds. It is used for expiry,
 // reminders and delayed messages. 0 stands for no time.
 type Wall uint64
 

@@ -2,7 +2,6 @@ package host
 
 import (
 	"slices"
-	"time"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
@@ -13,8 +12,8 @@ import (
 // the handler succeeds. See actor.Turn.NextToken.
 func (t *Turn) NextToken() (token uint64) {
 	t.mutateOrReport("NextToken", func() {
-		// The clock keeps tokens rising after a declared loss, and long after a Delete.
-		token = max(t.lastToken()+1, uint64(max(time.Now().UnixMicro(), 0)))
+		// The cluster time keeps tokens rising after a declared loss, and long after a Delete.
+		token = max(t.lastToken()+1, uint64(t.Now().UnixMicro()))
 		t.token = token
 		t.deferred = append(t.deferred, func() []protocol.Change { return []protocol.Change{kinds.TokenChange(token)} })
 	})

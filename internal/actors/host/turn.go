@@ -84,7 +84,7 @@ func (t *Turn) Overloaded() string {
 // Member returns the ID of the member on which the actor is running.
 func (t *Turn) Member() string { return t.i.h.cfg.Caller.Self }
 
-// Now returns the time on the clock of the member that runs the actor.
+// Now returns the cluster time.
 func (t *Turn) Now() time.Time { return t.i.h.Now().Time() }
 
 // WaitForChange makes a long-polling query wait instead of answering: it runs again after the
