@@ -42,7 +42,7 @@ func StopTimer(ctx context.Context, name string) {
 // Options.OnActivate may set a reminder each time. A tick that is due then runs first, with all its
 // retries. If only the time differs, and is one interval from now, the stored reminder stays.
 //
-// Each message takes effect once. It is never early on the owner's clock, but it is late if the actor
+// Each message takes effect once. It is never early by Now, but it is late if the actor
 // could not run. Times that were missed meanwhile cause only one message. A message that fails is retried
 // as with Send, and then becomes a dead letter; later times are not affected.
 //
@@ -73,11 +73,12 @@ func Cron[Req, Resp any](ctx context.Context, name, expression, zone string, m *
 	return m.m.SetCron(ctx, name, expression, zone, &req)
 }
 
-// Now returns the time on the clock that reminders and TTLs go by. It equals time.Now, unless
-// a test has skipped time. Now panics if ctx does not belong to an actor.
+// Now returns the cluster time, which reminders and TTLs go by: that of the majority of the members. It
+// equals time.Now, unless this member's clock is wrong or a test has skipped time. Now panics if ctx does
+// not belong to an actor.
 func Now(ctx context.Context) time.Time { return mustTurn(ctx, "Now").Now() }
 
-// ExpireAt makes the key expire at the given time on its owner's clock, if the handler succeeds. Later writes
+// ExpireAt makes the key expire at the given time, by Now, if the handler succeeds. Later writes
 // do not change that time. The zero time returns to Options.TTL.
 //
 // An expired key is deleted as by Turn.Delete, and watchers see that. No call or list finds it afterwards,
