@@ -140,7 +140,7 @@ func TestCommandLine(t *testing.T) {
 		{1, "key is empty", []string{"kv", "put", "", "v"}},
 		{2, "unknown flag", []string{"status", "--frob"}},
 		{2, "--format", []string{"status", "--format", "xml"}},
-		{0, "cluster " + submatches(`(?m)^## ([\d.]+)`, readFile(t, "../CHANGELOG.md"))[0] + ",", []string{"version"}},
+		{0, "cluster " + submatches(`(?s)^.*?\n## ([\d.]+)`, readFile(t, "../CHANGELOG.md"))[0] + ",", []string{"version"}},
 		{0, "complet", []string{"completion", "bash"}},
 		{0, "node_id", []string{"config", "example"}},
 		{0, "is valid", []string{"config", "validate", c.members[0].Config()}},
