@@ -91,6 +91,8 @@ func startHint(err error) string {
 		return "give this user access to that path; for data, choose a directory it can write to with --data-dir"
 	case errors.Is(err, chainmail.ErrSuperseded):
 		return supersededHint
+	case errors.Is(err, store.ErrFormat):
+		return "do what the error says; this binary cannot start on that store"
 	case errors.Is(err, store.ErrIdentity), errors.Is(err, store.ErrInUse):
 		return "give each member its own --node-id and --data-dir (node_id, data_dir), the same at every start"
 	}
