@@ -132,7 +132,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 		return err
 	}
 	node.handle, node.raft = calls.Via(n.self), n.coord.Handle()
-	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Peers: n.self, Clock: n.self.Clock,
+	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Member: n.self, Peers: n.self, Clock: n.self.Clock,
 		Retention: n.cfg.IdempotencyRetention, Incoming: n.cfg.Incoming, Dependencies: n.cfg.Dependencies,
 		Outcomes: &n.budget.Outcomes, Logger: logging.New(n.cfg.Logger)})
 	if err := n.openEngine(start); err != nil {
@@ -365,6 +365,7 @@ type watchedStore struct {
 }
 
 func (s watchedStore) Begin(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) (func() error, error) {
+	s.n.self.NoteWrites(puts)
 	if s.n.cfg.Store == StoreMemory {
 		return s.Store.Begin(ctx, puts, placement)
 	}

@@ -19,7 +19,8 @@ import (
 // A query asks all members. It yields every key that matches throughout the iteration, and no key that did not
 // match at some time during it. Only a key that chainmail.Admin.Indexes reports as failed may be missing.
 // An error ends the iteration, unless it is about one Entry. It is
-// rpc.ErrUnavailable until a new index is built, and if a majority of the replicas of some keys does not answer.
+// rpc.ErrUnavailable while the index is built or rebuilt, and if a majority of the replicas of some keys does
+// not answer.
 type SecondaryIndex[S any, V MapKey] struct {
 	t *Type[S]
 	x *host.Index
@@ -37,9 +38,9 @@ type SecondaryIndex[S any, V MapKey] struct {
 // left out and reported by chainmail.Admin.Indexes. From then on, a member whose program lacks the index owns no
 // keys of t, until the rollout of that program is final.
 //
-// The name is the version of an index. To change what values returns for existing states, also through
-// Options.Migrate, define an index with a new name, and keep this one until that is ready. Otherwise each key
-// stays under its former values until its next write or conversion.
+// Each member tries values on the states that it stores. If its program finds other values than the index has,
+// also through Options.Migrate, it owns no keys of t until its rollout is final. The index is then rebuilt, and
+// is unavailable meanwhile. To avoid that, define an index with a new name, and keep this one until that is ready.
 func Index[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) *SecondaryIndex[S, V] {
 	return defineIndex(t, &host.Index{Name: name}, values)
 }
@@ -56,10 +57,11 @@ type UniqueIndex[S any, V MapKey] struct {
 //
 // A new unique index delays no write while it is built. It protects the values of the keys that it has so far,
 // which are all but the failed ones once it is ready. Until then, no program may drop another unique index.
+// During a rebuild, a write that brings a new value fails with rpc.ErrUnavailable.
 //
-// A stored state may have a duplicate from the time before, from Options.Migrate, or from a restore. The value
-// then belongs to the key that has claimed it first. The other key keeps working, Find yields it too, and
-// chainmail.Admin.Indexes reports it until its value changes or becomes free.
+// Stored states may share a value from before the index was ready, from Options.Migrate, or from a restore.
+// Their keys keep working, and Find yields them all. Get fails, no other key gets the value, and
+// chainmail.Admin.Indexes reports it, until only one key has it.
 //
 // Each new value costs about eight more commits, and the write waits for one of them. They go to a type with the name
 // of t and the suffix ".unique", which members register together with t.
@@ -67,9 +69,9 @@ func Unique[S any, V MapKey](t *Type[S], name string, values func(state *S) []V)
 	return &UniqueIndex[S, V]{defineIndex(t, &host.Index{Name: name, IsUnique: true}, values)}
 }
 
-// Get returns the key that a value belongs to, with its state. It costs as much as Find, and needs
-// the same permission. It fails with rpc.ErrNotFound if no key has the value, and otherwise as Find
-// does. Of the options, only KeysOnly has an effect.
+// Get returns the key that has a value, with its state. It costs as much as Find, and needs the same
+// permission. It fails with rpc.ErrNotFound if no key has the value, with rpc.ErrUnavailable if several
+// have it, and otherwise as Find does. Of the options, only KeysOnly has an effect.
 func (x *UniqueIndex[S, V]) Get(ctx context.Context, a Asker, value V, opts ...FindOption) (Entry[S], error) {
 	h, err := x.t.d.Get(ctx, a, x.x, nameOf(value))
 	if err != nil {

@@ -372,8 +372,8 @@ func TestDuplicateFromMigrateIsReportedAndKeepsWorking(t *testing.T) {
 		setUser(t, r, "ada", user{Mail: "taken", Age: 1}, nil)
 		r.take("taken", rpc.ErrDuplicate)
 		wantHits(t, r.next.byMail.Find(t.Context(), r, "taken"), "ada=taken bob=taken")
-		if got := must(r.next.byMail.Get(t.Context(), r, "taken")).Key; got != "bob" {
-			t.Errorf("the value belongs to %s, want bob", got)
+		if e, err := r.next.byMail.Get(t.Context(), r, "taken"); !errors.Is(err, rpc.ErrUnavailable) {
+			t.Errorf("Get of a duplicate: got %q and %v, want ErrUnavailable", e.Key, err)
 		}
 
 		setUser(t, r, "bob", user{Mail: "other"}, nil)

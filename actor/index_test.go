@@ -324,9 +324,6 @@ func TestIndexIsBuiltForExistingKeys(t *testing.T) {
 			t.Errorf("got %d keys in Oslo and %d in Rome, want 0 and 20", oslo, rome)
 		}
 		wantHits(t, users.byMail.Find(ctx, c, "7"), "7=7 twin=7")
-		if _, err := users.byMail.Get(ctx, c, "7"); err != nil {
-			t.Errorf("Get of a duplicate: got %v, want the key that has claimed it", err)
-		}
 		wantOneDuplicate(t, c, 20)
 		setUser(t, c, "twin", user{Mail: "own"}, nil)
 		wantHits(t, users.byMail.Range(within(t, time.Minute), c, "7", "z"), "7=7 8=8 9=9 twin=own")
@@ -403,8 +400,8 @@ func TestIndexAfterRestore(t *testing.T) {
 		}
 		wantHits(t, users.byAge.Range(ctx, c, 0, 9), "ada=1 bob=3")
 		setUser(t, c, "ada", user{Mail: "m", Age: 4}, nil)
-		if got := must(users.byMail.Get(ctx, c, "m")).Key; got != "bob" {
-			t.Errorf("the value belongs to %s, want bob", got)
+		if e, err := users.byMail.Get(ctx, c, "m"); !errors.Is(err, rpc.ErrUnavailable) {
+			t.Errorf("Get of a duplicate: got %q and %v, want ErrUnavailable", e.Key, err)
 		}
 		setUser(t, c, "bob", user{Mail: "n"}, nil)
 		wantHits(t, users.byMail.Range(within(t, time.Minute), c, "a", "z"), "ada=m bob=n")

@@ -461,11 +461,7 @@ func (w *worker) carryOut(x core.Effect) {
 		w.durable.add(x)
 	case *core.Report:
 		// A report tells Raft what this member has stored, so it waits for the earlier writes.
-		if w.cfg.Core.Durable {
-			w.durable.add(x)
-		} else {
-			w.report(x)
-		}
+		w.durable.add(x)
 	case *core.Send:
 		// A promise or an acknowledgement must not leave before the disk has what it vouches for.
 		// A store in memory survives no crash, so there is nothing to wait for.

@@ -42,7 +42,7 @@ func indexState(x admin.IndexStatus) (text string) {
 		text = fmt.Sprintf("building, %d %%", 100*x.Indexed/(x.Indexed+x.Unindexed))
 	}
 	if len(x.Excluded) > 0 {
-		text += "; no keys run on " + strings.Join(x.Excluded, ", ") + ", whose program lacks it"
+		text += "; no keys run on " + strings.Join(x.Excluded, ", ") + ", whose program lacks it or finds other values"
 	}
 	if x.Failed > 0 {
 		text += "; " + plural.Of(x.Failed, "copy has", "copies have") + " failed"

@@ -98,6 +98,10 @@ func (p *draft) dispatch(c Command) Result {
 		return p.finalizeSchema(c.Upgrade.Type)
 	case c.Upgrade != nil:
 		return p.upgrade(*c.Upgrade)
+	case c.Trial != nil:
+		return p.recordTrial(*c.Trial)
+	case c.Rebuilt != nil:
+		return p.markRebuilt(*c.Rebuilt)
 	case c.Delivery != nil:
 		return p.controlDelivery(*c.Delivery, c.At)
 	}

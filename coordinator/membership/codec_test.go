@@ -63,6 +63,10 @@ func samples() map[string]membership.Command {
 		"init-version": {At: 1, Init: &membership.Init{ClusterID: "c1",
 			Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: 3, ClusterVersion: 1}},
 		"program": {At: 2, Register: &membership.Register{Member: versioned}},
+		"trial": {At: 16, Trial: &membership.Trial{Member: "a", Start: 6,
+			Disputes:    []membership.Build{{Type: "account", Index: "mail", Number: 2}},
+			Conversions: []membership.Conversion{{Type: "account", From: 1, To: 2, Changes: []string{"Mail"}}}}},
+		"rebuilt": {At: 17, Rebuilt: &membership.Build{Type: "account", Index: "mail", Number: 2}},
 		"upgrade": {At: 15, Upgrade: &membership.Upgrade{To: 2}},
 	}
 }
@@ -103,6 +107,9 @@ func samplePlacement() *membership.Placement {
 			By: "ops", Why: "fire", Forgot: []membership.Gap{{After: 3, Before: 5}}}, ClusterVersion: 1,
 		Constraints: []membership.Constraint{{Type: "account", Index: "mail", IsUnique: true}},
 		Building:    []membership.Constraint{{Type: "account", Index: "mail", IsUnique: true}},
+		Builds: []membership.BuildState{{Build: membership.Build{Type: "account", Index: "mail", Number: 2},
+			DisputedBy: []string{"a"}, IsRebuilding: true, Schema: 1, Processes: 1<<63 + 3}},
+		Conversions: []membership.Conversion{{Type: "account", From: 1, To: 2, Changes: []string{"Mail"}}},
 		Shapes: []membership.Shape{{Type: "account",
 			Fields: []membership.Field{{Of: membership.OfState, Path: "Mail", Kind: "string"}}}},
 		Schemas: map[string]int{"account": 1},

@@ -33,6 +33,8 @@ type Command struct {
 	Pins        []Pin
 	Upgrade     *Upgrade         `json:",omitempty"`
 	Delivery    *DeliveryCommand `json:",omitempty"`
+	Trial       *Trial           `json:",omitempty" since:"2"`
+	Rebuilt     *Build           `json:",omitempty" since:"2"` // ends the rebuild of an index
 }
 
 // Init names the cluster and sets the parameters of its ring. Only the first Init takes effect.

@@ -221,19 +221,3 @@ func onlyIn(a, b []Field) []Field {
 		return found
 	})
 }
-
-// KeepsFields reports whether a later schema version of a type has all the given fields of the state,
-// in their kinds. A program with those fields can then decode a state of that version.
-func KeepsFields(p *Placement, typ string, schema int, fields []Field) bool {
-	isKept := false
-	for _, t := range definitionsOnRing(p, typ) {
-		if t.Schema != schema {
-			continue
-		}
-		if slices.ContainsFunc(fields, func(f Field) bool { return f.isOfState() && !slices.Contains(t.Fields, f) }) {
-			return false
-		}
-		isKept = true
-	}
-	return isKept
-}

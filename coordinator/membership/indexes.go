@@ -3,6 +3,8 @@ package membership
 import (
 	"maps"
 	"slices"
+
+	"chainmail/internal/upgrade"
 )
 
 // The placement records which indexes are enforced, so that this does not depend on which programs
@@ -94,6 +96,9 @@ func (p *draft) enforceIndexes() {
 				p.Constraints = append(slices.Clip(p.Constraints), c)
 				if c.IsUnique {
 					p.Building = append(slices.Clip(p.Building), c)
+				} else if p.findBuild(c.Type, c.Index) >= 0 {
+					// Idle keys may still have the entries of the dropped index with this name.
+					p.setBuild(BuildState{Build: p.BuildOf(c.Type, c.Index).Build.next()})
 				}
 			}
 		}
@@ -114,6 +119,11 @@ func (p *Placement) isRolledOut(c Constraint) bool {
 func (p *Placement) drop(constraints []Constraint) {
 	p.Constraints = p.Constraints.without(constraints)
 	p.Building = p.Building.without(constraints)
+	for _, c := range constraints {
+		if !c.IsUnique && p.Cluster() >= upgrade.Trials {
+			p.setBuild(BuildState{Build: p.BuildOf(c.Type, c.Index).Build})
+		}
+	}
 }
 
 // markBuilt records that all keys are in a unique index.

@@ -12,8 +12,8 @@ import (
 )
 
 // The placement records how the keys of each actor type are stored: their schema version, and the
-// indexes that every write maintains. A rollout brings a program with a higher version, or without
-// one of the indexes. The former program could not use what that one writes. So:
+// indexes that every write maintains. A rollout brings a program with a higher version, without one of
+// the indexes, or with other values for one. The former program could not use what that one writes. So:
 //
 //  1. At first, members with the new program own no keys of the type. They can be rolled back.
 //  2. The rollout becomes final when some keys could not be served otherwise: a majority of their
@@ -30,6 +30,8 @@ type Rollout struct {
 	Drops   []string `json:"drops,omitempty"`  // the enforced indexes that members in Ahead lack
 	Ahead   []string `json:"ahead,omitempty"`  // members that own no keys of the type until the rollout is final
 	Behind  []string `json:"behind,omitempty"` // members with a lower schema version
+	// Rebuilds has the indexes for which members in Ahead find other values.
+	Rebuilds []string `json:"rebuilds,omitempty"`
 	// FinalOnStop has the members of which any one makes the rollout final if it stops now.
 	FinalOnStop []string `json:"final_on_stop,omitempty"`
 }
@@ -47,6 +49,9 @@ func (r Rollout) String() string {
 	for _, index := range r.Drops {
 		changes = append(changes, "no index "+index)
 	}
+	for _, index := range r.Rebuilds {
+		changes = append(changes, "other values in index "+index+" (unavailable during its rebuild)")
+	}
 	when := "some key has no running replica with the old program"
 	if len(r.FinalOnStop) > 0 {
 		when = "any of these members stops: " + plural.List(r.FinalOnStop, ", ")
@@ -63,7 +68,7 @@ func (p *Placement) Rollouts() []Rollout {
 			if len(r.Ahead) == 0 || !isRunning(m) || slices.Contains(r.Ahead, m.ID) {
 				continue
 			}
-			if _, isNeeded := p.neededDefinition(r.Type, m.ID); isNeeded {
+			if _, isNeeded := p.neededProgram(r.Type, m.ID); isNeeded {
 				all[i].FinalOnStop = append(all[i].FinalOnStop, m.ID)
 			}
 		}
@@ -81,14 +86,18 @@ func (p *Placement) listRollouts() (out []Rollout) {
 			r.Newest = max(r.Newest, t.Schema)
 			if t.Schema < r.Version {
 				r.Behind = append(r.Behind, id)
-			} else if !p.typeView(t).MayOwn {
+			} else if !p.memberView(id, t).MayOwn {
 				r.Ahead = append(r.Ahead, id)
 				for _, c := range p.Constraints.missingIn(t) {
 					r.Drops = append(r.Drops, c.Index)
 				}
+				for _, b := range p.disputedBy(id, typ) {
+					r.Rebuilds = append(r.Rebuilds, b.Index)
+				}
 			}
 		}
 		r.Drops = slices.Compact(slices.Sorted(slices.Values(r.Drops)))
+		r.Rebuilds = slices.Compact(slices.Sorted(slices.Values(r.Rebuilds)))
 		if len(r.Ahead)+len(r.Behind) > 0 {
 			out = append(out, r)
 		}
@@ -104,11 +113,22 @@ func HasOtherSchema(p *Placement, typ string, schema int) bool {
 	})
 }
 
+// HasEarlierSchema reports whether some member on the ring has a type in a lower schema version than the
+// given one.
+func HasEarlierSchema(p *Placement, typ string, schema int) bool {
+	for _, t := range definitionsOnRing(p, typ) {
+		if t.Schema < schema {
+			return true
+		}
+	}
+	return false
+}
+
 // Maintains reports whether a member has an actor type with all its enforced indexes, in a schema
 // version that may be written. Such members share the work of building indexes and converting keys.
 func Maintains(p *Placement, m Member, typ string) bool {
 	t, ok := p.definition(m, typ)
-	return ok && p.typeView(t).MayOwn
+	return ok && p.memberView(m.ID, t).MayOwn
 }
 
 // HasMemberBehind reports whether a member on the ring that is not down has a lower schema version of
@@ -132,6 +152,11 @@ func (p *Placement) typesThatDiffer() (names []string) {
 			}
 		}
 	}
+	for _, s := range p.Builds {
+		if len(s.DisputedBy) > 0 {
+			names = append(names, s.Build.Type)
+		}
+	}
 	slices.Sort(names)
 	return slices.Compact(names)
 }
@@ -141,6 +166,13 @@ func (p *Placement) typeView(t Type) view.Type {
 	version := p.Schemas[t.Name]
 	return view.Type{Name: t.Name, SchemaLag: max(version-t.Schema, 0),
 		MayOwn: t.Schema <= version && len(p.Constraints.missingIn(t)) == 0}
+}
+
+// memberView is like typeView for the definition of one member, whose disputes count too.
+func (p *Placement) memberView(id string, t Type) view.Type {
+	v := p.typeView(t)
+	v.MayOwn = v.MayOwn && len(p.disputedBy(id, t.Name)) == 0
+	return v
 }
 
 // definitionsOnRing returns the definition of a type by member ID, for the members on the ring that
@@ -179,7 +211,7 @@ func (p *Placement) ownerLag(typ string, set []string) int {
 // ownerLag. A type that no member has is built in, or only its data is left. Any member may own it.
 func (p *Placement) mayOwn(m Member, typ string, lag int) bool {
 	if t, ok := p.definition(m, typ); ok {
-		v := p.typeView(t)
+		v := p.memberView(m.ID, t)
 		return v.MayOwn && v.SchemaLag == lag
 	}
 	_, hasReported := p.TypesOf(m)
@@ -190,20 +222,22 @@ func (p *Placement) mayOwn(m Member, typ string, lag int) bool {
 // command that stops or marks the last possible owner, so those keys never wait.
 func (p *draft) finishRollouts() {
 	for _, typ := range p.typesThatDiffer() {
-		// Each round raises the schema version or drops an index, so this ends.
+		// Each round raises the schema version, drops an index or begins to rebuild one, so this ends.
 		for {
-			t, isNeeded := p.neededDefinition(typ, "")
+			id, isNeeded := p.neededProgram(typ, "")
 			if !isNeeded {
 				break
 			}
-			p.Placement = p.adopting(t)
+			p.Placement = p.adopting(id, typ)
 		}
 	}
+	p.repeatRebuilds()
 }
 
-// neededDefinition returns a definition of a type that the cluster must adopt, so that some replica set
-// has a running owner again. stopping is a member that counts as not running, or "".
-func (p *Placement) neededDefinition(typ, stopping string) (Type, bool) {
+// neededProgram returns a member whose definition of a type the cluster must adopt, so that some replica
+// set has a running owner again. stopping is a member that counts as not running, or "".
+func (p *Placement) neededProgram(typ, stopping string) (string, bool) {
+	definitions := definitionsOnRing(p, typ)
 	isAway := memoize(func(id string) bool {
 		m, _ := p.Member(id)
 		return id == stopping || !isRunning(m) || m.Refilling
@@ -214,22 +248,19 @@ func (p *Placement) neededDefinition(typ, stopping string) (Type, bool) {
 		if isIrrelevant || !HasMajority(set, isAway) || p.hasOwner(typ, set, isAway) {
 			continue
 		}
-		var running []Type
-		for _, id := range set {
-			m, _ := p.Member(id)
-			if t, ok := p.definition(m, typ); ok && !isAway(id) {
-				running = append(running, t)
-			}
-		}
-		slices.SortStableFunc(running, func(a, b Type) int { return cmp.Compare(a.Schema, b.Schema) })
-		for _, t := range running {
+		running := slices.DeleteFunc(slices.Clone(set), func(id string) bool {
+			_, hasType := definitions[id]
+			return !hasType || isAway(id)
+		})
+		slices.SortStableFunc(running, func(a, b string) int { return cmp.Compare(definitions[a].Schema, definitions[b].Schema) })
+		for _, id := range running {
 			// A crash must not end a unique index, so the keys then wait for the crashed owner.
-			if next := p.adopting(t); next.hasOwner(typ, set, isAway) && !p.awaitsCrashedOwner(t, set) {
-				return t, true
+			if next := p.adopting(id, typ); next.hasOwner(typ, set, isAway) && !p.awaitsCrashedOwner(definitions[id], set) {
+				return id, true
 			}
 		}
 	}
-	return Type{}, false
+	return "", false
 }
 
 // hasOwner reports whether a member of a replica set, other than the ignored ones, may own its keys
@@ -253,12 +284,17 @@ func (p *Placement) awaitsCrashedOwner(t Type, set []string) bool {
 	return dropsUnique && p.hasOwner(t.Name, set, isNotCrashed)
 }
 
-// adopting returns a placement in which a program with the definition t may own keys.
-func (p *Placement) adopting(t Type) Placement {
+// adopting returns a placement in which the program of a member may own keys of a type.
+func (p *Placement) adopting(id, typ string) Placement {
+	m, _ := p.Member(id)
+	t, _ := p.definition(m, typ)
 	next := *p
 	next.drop(p.Constraints.missingIn(t))
 	if t.Schema > p.Schemas[t.Name] {
 		next.setSchema(t.Name, t.Schema)
+	}
+	for _, b := range next.disputedBy(id, typ) {
+		next.rebuild(b)
 	}
 	return next
 }

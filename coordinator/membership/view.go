@@ -46,7 +46,32 @@ func (p *Placement) View() *view.Placement {
 		}
 		v.Types = append(v.Types, set)
 	}
+	p.addDisputes(v)
 	return v
+}
+
+// ownSetShift is the number of bits in a revision, and so in the ID of a TypeSet. The others tell the
+// own sets of members apart.
+const ownSetShift = 53
+
+// addDisputes gives each member that disputes an index a view.TypeSet of its own, in which it may not own
+// that type. Other members with the same types may have another program.
+func (p *Placement) addDisputes(v *view.Placement) {
+	for i := range v.Members {
+		m := &v.Members[i]
+		isDisputed := func(t view.Type) bool { return len(p.disputedBy(m.ID, t.Name)) > 0 }
+		j := slices.IndexFunc(v.Types, func(s view.TypeSet) bool { return s.ID == m.Types })
+		if j < 0 || !slices.ContainsFunc(v.Types[j].Types, isDisputed) {
+			continue
+		}
+		m.Types |= uint64(len(v.Types)) << ownSetShift
+		own := view.TypeSet{ID: m.Types}
+		for _, t := range v.Types[j].Types {
+			t.MayOwn = t.MayOwn && !isDisputed(t)
+			own.Types = append(own.Types, t)
+		}
+		v.Types = append(v.Types, own)
+	}
 }
 
 // FromView rebuilds the membership state from the engine's placement v, for recovery after Raft log
@@ -100,7 +125,7 @@ func memberFromView(p *Placement, x view.Member, base []ring.Member) Member {
 	m.Refilling = x.Refilling
 	m.GivenUp = x.GivenUp
 	m.Marked = x.Marked
-	m.Types = x.Types
+	m.Types = x.Types & (1<<ownSetShift - 1)
 	if _, hasTypes := p.TypesOf(m); !hasTypes {
 		m.Types = 0 // the member registers its types again at its next start
 	}

@@ -9,7 +9,7 @@ import "strings"
 //	page                  content
 //	@index/TERM           see Term; in a unique index, the token of the value's claim, or
 //	                      DuplicateToken
-//	@indexes/MARK/MARK/   empty; a mark is the name of an index that has processed the key's state;
+//	@indexes/MARK/MARK/   empty; a mark names the build of an index that has processed the key's state;
 //	                      see also ClaimedSuffix and FailedPrefix
 
 // Prefixes of the pages of secondary indexes.
@@ -81,7 +81,7 @@ const ClaimedSuffix = "/@"
 // mark without the prefix is then not missing either, so the key does not keep the index from being ready.
 const FailedPrefix = "@failed/"
 
-// DuplicateToken is the content of the page of a unique value that belongs to another key.
+// DuplicateToken is the content of the page of a unique value that another key has claimed.
 const DuplicateToken = "-"
 
 // IndexSetOf returns the secondary indexes in which a copy with these pages has been indexed.

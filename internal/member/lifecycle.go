@@ -23,6 +23,7 @@ type lifecycle struct {
 	*clusterView
 	sender    *sender
 	peers     *reachability
+	trial     *trial
 	pins      *pins
 	process   membership.Process        // only run uses it after Start
 	answer    coordinator.VerdictAnswer // the last result of askOthers; only run uses it
@@ -32,8 +33,8 @@ type lifecycle struct {
 	refusal   atomic.Pointer[error]     // why the registration of this start is refused, or nil
 }
 
-func newLifecycle(k *clusterView, s *sender, peers *reachability) *lifecycle {
-	l := &lifecycle{clusterView: k, sender: s, peers: peers, pins: newPins(k),
+func newLifecycle(k *clusterView, s *sender, peers *reachability, t *trial) *lifecycle {
+	l := &lifecycle{clusterView: k, sender: s, peers: peers, trial: t, pins: newPins(k),
 		nonceLock: make(chan struct{}, 1), newNonce: make(chan struct{}, 1),
 		process: membership.Process{ID: k.ID, Incarnation: k.Incarnation, Start: k.StartNumber(), Starts: k.Starts}}
 	l.nonces.Store(new([]uint64))
@@ -136,13 +137,17 @@ func (l *lifecycle) act() membership.Verdict {
 	// A member that was removed for being down stays, because the leader puts it back on the ring.
 	mayLeave := m.State == membership.Draining && m.Cause != membership.CauseDown && membership.MayDepart(p, l.ID)
 	switch {
+	case !l.isSelf(m) && l.trial.admitRegistration(ctx) != nil:
+		return membership.MayRun
 	case !l.isSelf(m) || !isUpToDate:
 		return l.register(ctx)
 	case m.Phase == membership.Starting && !l.Caller.Draining() && !l.peers.awaitsPeers(p):
 		// It has a placement that lists it, so it can answer calls and may own its keys again. A member
 		// that is closing refuses new calls, so it must not get its keys back. It first waits for
 		// its peers. Otherwise it might yield its keys again, and they would move twice.
-		err = l.Coordinator.SetPhase(ctx, l.Incarnation, l.StartNumber(), membership.Serving)
+		if err = l.trial.admitOwner(ctx); err == nil {
+			err = l.Coordinator.SetPhase(ctx, l.Incarnation, l.StartNumber(), membership.Serving)
+		}
 	case mayLeave && l.isDrained(ctx, p):
 		err = l.Coordinator.ReportDrained(ctx, l.Incarnation, p.Version)
 	default:
@@ -356,6 +361,13 @@ func (l *lifecycle) Report(ctx context.Context, x core.Report) error {
 	report := membership.Report{Member: l.ID, Incarnation: l.Incarnation, StageBegan: x.StageBegan, What: x.What}
 	if slices.Contains(l.Placement().Reports, report) { // the engine repeats it until the stage ends
 		return nil
+	}
+	// A member with a new store has had no states to try when it started. These reports make it an owner.
+	isJoining := x.What == membership.Filled && !membership.In(l.Placement().Base, l.ID)
+	if x.What == membership.Refilled || isJoining {
+		if err := l.trial.admitOwner(ctx); err != nil {
+			return err
+		}
 	}
 	return l.Coordinator.Report(ctx, []membership.Report{report})
 }

@@ -27,12 +27,13 @@ type changesQuery struct {
 // many keys of a type, and passes all other calls to the engine.
 type router struct {
 	*engine.Engine
-	view *clusterView
+	view  *clusterView
+	trial *trial
 }
 
 // Router returns the dispatcher for the calls that are made on this member. It passes calls to
 // single keys to e. Scans, which list or watch many keys, work only after Start.
-func (s *Self) Router(e *engine.Engine) calls.Router { return router{e, s.clusterView} }
+func (s *Self) Router(e *engine.Engine) calls.Router { return router{e, s.clusterView, s.trial} }
 
 func (r router) Exchange(ctx context.Context, q *protocol.Request, first time.Time, result *protocol.Result) error {
 	if r.refuseIfLost(result) {
@@ -40,6 +41,10 @@ func (r router) Exchange(ctx context.Context, q *protocol.Request, first time.Ti
 	}
 	if !calls.IsScan(q.Method) {
 		return r.Engine.Exchange(ctx, q, first, result)
+	}
+	if err := r.trial.checkQuery(ctx, q); err != nil {
+		*result = r.view.Caller.Refusal(err)
+		return nil
 	}
 	*result = r.view.scan(ctx, q)
 	if r.view.ctx.Err() != nil {

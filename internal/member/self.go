@@ -41,6 +41,7 @@ var (
 //	timekeeper.sampleClocks       Start       the end of ctx
 //	lifecycle.run                 Start       a final verdict, or the end of ctx
 //	lifecycle.countPins           Start       the end of ctx
+//	trial.runTrial                Start       the end of ctx
 //	supervisor.run                Start       a failure, or the end of ctx
 //	follower.run                  Start       the end of ctx
 //	follower.fetchOnDemand        Start       the end of ctx
@@ -57,6 +58,7 @@ type Self struct {
 	*sender       // sends messages of the engine
 	*handler      // receives messages and requests
 	*clients      // serves clients
+	*trial        // tries this program on the stored states
 	*lifecycle    // follows this member's record in the Raft log
 	*supervisor   // watchdog: reports stalls, and stops this member after a fatal error
 	*checks       // readiness checks
@@ -71,7 +73,8 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	k := newClusterView(&env{Config: c, Clock: newClock(c.OwnClock), opened: make(chan struct{}), done: make(chan struct{})})
 	s := &Self{clusterView: k, reachability: newReachability(k), sender: &sender{clusterView: k}}
 	s.timekeeper = &timekeeper{clusterView: k, reachability: s.reachability}
-	s.lifecycle = newLifecycle(k, s.sender, s.reachability)
+	s.trial = newTrial(k)
+	s.lifecycle = newLifecycle(k, s.sender, s.reachability, s.trial)
 	s.handler = &handler{s.sender}
 	s.clients = &clients{clusterView: k, sender: s.sender}
 	s.supervisor = &supervisor{clusterView: k, lifecycle: s.lifecycle, reachability: s.reachability, failed: make(chan struct{})}
@@ -111,6 +114,7 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 	close(s.opened)
 	s.wg.Go(s.follower.run)
 	s.wg.Go(s.fetchOnDemand)
+	s.wg.Go(s.runTrial)
 	s.wg.Go(s.lifecycle.run)
 	s.wg.Go(s.countPins)
 	s.wg.Go(s.supervisor.run)

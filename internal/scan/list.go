@@ -69,7 +69,6 @@ func (r *Scanner) Scan(ctx context.Context, q calls.ListQuery) (raw.ListPage, er
 		}
 		list.before = end
 		list.direction = q.Direction
-		list.skipsDuplicates = q.SkipsDuplicates
 	}
 	return r.list(ctx, list)
 }
@@ -82,8 +81,6 @@ type listQuery struct {
 	secondary string // with protocol.ByTerm: the name of the secondary index
 	before    string // see protocol.CopyQuery
 	direction protocol.Direction
-
-	skipsDuplicates bool // see calls.ListQuery
 }
 
 func (r *Scanner) list(ctx context.Context, q listQuery) (out raw.ListPage, err error) {
@@ -200,8 +197,8 @@ func (q *listQuery) matches(x *raw.Item) bool {
 		return len(x.Pages) > 0
 	}
 	term, _ := protocol.SplitEntry(x.Key)
-	token, hasTerm := x.Pages[protocol.TermPrefix+term]
-	return hasTerm && !(q.skipsDuplicates && string(token) == protocol.DuplicateToken)
+	_, hasTerm := x.Pages[protocol.TermPrefix+term]
+	return hasTerm
 }
 
 func itemSize(x *raw.Item) (n int) {
@@ -314,8 +311,9 @@ func (r *Scanner) newListAttempt(try int, types ...string) (*listAttempt, error)
 // fails if too few members have answered.
 func (r *Scanner) askAll(ctx context.Context, c *listAttempt, q listQuery) error {
 	ids, skipped := r.membersToAsk(c)
+	mark := c.placement.BuildOf(q.Type, q.secondary).Build.Mark()
 	query := copiesQuery{
-		CopyQuery: protocol.CopyQuery{Index: q.index, Type: q.Type, Prefix: q.Prefix, Mark: q.secondary,
+		CopyQuery: protocol.CopyQuery{Index: q.index, Type: q.Type, Prefix: q.Prefix, Mark: mark,
 			After: q.After, Before: q.before, Limit: q.Limit, Direction: q.direction, Without: skipped},
 		MaxBytes: max(calls.MaxPageBytes/max(len(ids), 1), minAnswerBytes),
 		IsBackup: q.Backup,
@@ -608,10 +606,17 @@ func (r *Scanner) localCopies(ctx context.Context, q copiesQuery) (out copiesAns
 }
 
 // checkIndex returns an error unless the query's secondary index is enforced. Otherwise a member without
-// it may own keys, and removes those that it writes from the index.
+// it may own keys, and removes those that it writes from the index. The owners must also agree on its values.
 func checkIndex(caller *calls.Caller, p *membership.Placement, q listQuery) error {
 	c := membership.Constraint{Type: q.Type, Index: q.secondary}
-	if q.secondary == "" || p.Constraints.Has(c) {
+	switch s := p.BuildOf(q.Type, q.secondary); {
+	case q.secondary == "":
+		return nil
+	case s.IsRebuilding:
+		return retryLater("the index is being rebuilt, because its values have changed; see: cluster index status")
+	case p.Constraints.Has(c) && membership.HasUntriedOwner(p, q.Type):
+		return retryLater("some keys have only owners that are starting, and have not checked the index yet")
+	case p.Constraints.Has(c):
 		return nil
 	}
 	// MembersWith also asks this member's program. While it starts, its placement may be older than the index.

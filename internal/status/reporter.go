@@ -1,6 +1,7 @@
 package status
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
@@ -72,6 +73,8 @@ type Member interface {
 	Counts() (now int, ever uint64)
 	// ArchiveBytes is described at admin.StoreStatus.
 	ArchiveBytes() int64
+	// AwaitTrial waits until the member has tried its program on its copies, and has reported the findings.
+	AwaitTrial(ctx context.Context) error
 }
 
 // ShowLimits sets the member's configured limits, by name, that are exported as metrics. It does

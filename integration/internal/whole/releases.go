@@ -18,7 +18,13 @@ type release struct {
 	schema     int       // versions 0 and 1 store the number as an int, and later ones as a string
 	extraIndex indexKind // a second index of the numbers
 	hasNote    bool      // the messages have one more field, which is not set
+	// The indexes have the number plus offset plus the state's field Shift. Migrate has last changed that
+	// field in the schema version shiftedAt.
+	offset, shiftedAt int
 }
+
+// shift returns the value of the field Shift in the states of r.
+func (r release) shift() int { return 1000 * r.shiftedAt }
 
 type indexKind int
 
@@ -54,6 +60,7 @@ const (
 type userState[N any] struct {
 	Number N
 	Echo   int
+	Shift  int
 }
 
 type (
@@ -87,10 +94,13 @@ func newUserProgram[N, M any](r release, store func(int) N, wrap func(int) M, un
 	o := actor.Options[userState[N]]{SchemaVersion: r.schema, Idle: 2 * time.Second}
 	if r.schema > 0 {
 		o.Migrate = func(old *actor.PreviousState, s *userState[N]) error {
+			if old.SchemaVersion < r.shiftedAt {
+				s.Shift = r.shift()
+			}
 			if old.SchemaVersion >= firstStringSchema {
 				return nil
 			}
-			var was userState[int]
+			var was struct{ Number int }
 			err := old.Read(&was)
 			s.Number = store(was.Number)
 			return err
@@ -104,6 +114,7 @@ func newUserProgram[N, M any](r release, store func(int) N, wrap func(int) M, un
 	})
 	set := actor.Handle(typ, "set", func(ctx context.Context, s *userState[N], m M) (actor.None, error) {
 		s.Number = store(unwrap(m))
+		s.Shift = r.shift()
 		return actor.None{}, actor.Remind(ctx, "echo", actor.Now(ctx).Add(time.Second), 0, remind, m)
 	})
 	p.set = func(ctx context.Context, a actor.Asker, key string, number int) error {
@@ -116,7 +127,7 @@ func newUserProgram[N, M any](r release, store func(int) N, wrap func(int) M, un
 		if numberOf(s) == 0 {
 			return nil
 		}
-		return []int{numberOf(s)}
+		return []int{numberOf(s) + s.Shift + r.offset}
 	}
 	indexes := map[string]*actor.SecondaryIndex[userState[N], int]{
 		mainIndexName: actor.Unique(typ, mainIndexName, values).SecondaryIndex,
@@ -129,7 +140,7 @@ func newUserProgram[N, M any](r release, store func(int) N, wrap func(int) M, un
 	}
 	for name, index := range indexes {
 		p.find[name] = func(ctx context.Context, a actor.Asker, number int, opts ...actor.FindOption) (keys []string, _ error) {
-			for h, err := range index.Find(ctx, a, number, opts...) {
+			for h, err := range index.Find(ctx, a, number+r.shift()+r.offset, opts...) {
 				if err != nil {
 					return nil, err
 				}

@@ -57,6 +57,7 @@ type rollingUpdate struct {
 	from, to release
 	programs map[release]userProgram
 	holders  sync.Map // by number: a key that certainly has it
+	releases sync.Map // by *chainmail.Node; it lacks those that were started for other reasons
 }
 
 // runRollingUpdate draws another release, and starts it on one member of the ring after the other. It
@@ -64,9 +65,16 @@ type rollingUpdate struct {
 func (f *featureRun) runRollingUpdate(ring []int) bool {
 	from := f.snapshot(ring[0]).program.release
 	to := release{schema: from.schema + f.rnd.IntN(3), extraIndex: pick(f.rnd, noIndex, plainIndex, uniqueIndex),
-		hasNote: f.rnd.IntN(2) == 0}
+		hasNote: f.rnd.IntN(2) == 0, offset: from.offset, shiftedAt: from.shiftedAt}
+	isRebuild := f.rnd.IntN(rebuildShare) == 0
+	if isRebuild {
+		to = to.withOtherValues(f.rnd)
+	}
 	u := &rollingUpdate{f: f, from: from, to: to, programs: map[release]userProgram{from: from.program(), to: to.program()}}
 	f.log.Info("rolling update", "from", fmt.Sprintf("%+v", from), "to", fmt.Sprintf("%+v", to))
+	if isRebuild {
+		return u.runRebuild(ring)
+	}
 	for number := 1; number <= idleNumbers; number++ {
 		key := fmt.Sprint("idle", number)
 		u.holders.Store(number, key)
@@ -80,12 +88,13 @@ func (f *featureRun) runRollingUpdate(ring []int) bool {
 		w := &worker{f: f, rnd: rand.New(rand.NewPCG(f.rnd.Uint64(), uint64(i)))}
 		load.start(func(ctx context.Context) { u.signUp(ctx, w) })
 	}
-	if !u.deploy(ring) {
-		return false
-	}
-	// The next step may count on the indexes of the release that is left.
-	return f.until("build the indexes", func(ctx context.Context) error {
-		for _, x := range f.node(0).Admin().Indexes(ctx) {
+	return u.deploy(ring) && u.awaitIndexes()
+}
+
+// awaitIndexes waits until the indexes of the release that is left are ready. The next step may count on them.
+func (u *rollingUpdate) awaitIndexes() bool {
+	return u.f.until("build the indexes", func(ctx context.Context) error {
+		for _, x := range u.f.node(0).Admin().Indexes(ctx) {
 			if x.Type == userType && x.Unindexed+x.Failed+len(x.MissingOn)+len(x.Silent) > 0 {
 				return fmt.Errorf("%+v", x)
 			}
@@ -97,7 +106,15 @@ func (f *featureRun) runRollingUpdate(ring []int) bool {
 func (u *rollingUpdate) deploy(ring []int) bool {
 	f := u.f
 	install := func(r release, members ...int) bool {
-		return !slices.ContainsFunc(members, func(i int) bool { return !f.restart(i, func(m *member) { m.program.release = r }) })
+		for _, i := range members {
+			if !f.restart(i, func(m *member) { m.program.release = r }) {
+				return false
+			}
+			if n := f.snapshot(i).node; n != nil {
+				u.releases.Store(n, r)
+			}
+		}
+		return true
 	}
 	upgraded := ring[:1+f.rnd.IntN(len(ring)-1)]
 	if !install(u.to, upgraded...) {

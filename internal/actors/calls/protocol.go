@@ -105,7 +105,8 @@ type View struct {
 // why.
 func NewView(p *membership.Placement) (*View, error) {
 	q := &membership.Placement{ClusterID: p.ClusterID, Version: p.Version, Base: p.Base, Ring: p.Ring,
-		Replicas: p.Replicas, Kept: p.Kept, TypeSets: p.TypeSets, Schemas: p.Schemas, Constraints: p.Constraints}
+		Replicas: p.Replicas, Kept: p.Kept, TypeSets: p.TypeSets, Schemas: p.Schemas, Constraints: p.Constraints,
+		Builds: p.Builds, Conversions: p.Conversions}
 	for _, m := range p.Members {
 		q.Members = append(q.Members, membership.Member{ID: m.ID, Address: m.Address, Phase: m.Phase,
 			Down: m.Down, Refilling: m.Refilling, Types: m.Types})

@@ -45,8 +45,6 @@ type ListQuery struct {
 	Direction       protocol.Direction // in which an index is read
 	After           string
 	Limit           int
-	// SkipsDuplicates omits the keys whose value in a unique index belongs to another key.
-	SkipsDuplicates bool
 }
 
 // MaxListItems is the maximum number of keys that one listing request returns.
@@ -61,7 +59,7 @@ func (q *ListQuery) call() Call {
 		c.Shown = FindPrefix + q.Index
 	}
 	c.Body = binenc.AppendNumber(binenc.Append(binenc.Append(binenc.Append(nil, q.From), q.To), q.After), uint64(q.Limit))
-	c.Body = binenc.AppendBool(append(c.Body, byte(q.Direction)), q.SkipsDuplicates)
+	c.Body = append(c.Body, byte(q.Direction), 0) // see ParseListQuery
 	return c
 }
 
@@ -71,7 +69,7 @@ func ParseListQuery(r *protocol.Request) (q ListQuery, ok bool) {
 	q = ListQuery{Type: r.Key.Type, Prefix: r.Key.Name, From: in.Text(), To: in.Text(), After: in.Text()}
 	q.Limit = int(min(in.Number(), MaxListItems))
 	q.Direction = protocol.Direction(in.Byte())
-	q.SkipsDuplicates = in.Byte() == 1
+	in.Byte() // with 1, version 0.1.0 asks for only one of the keys that share a unique value; it gets all
 	index, isFind := strings.CutPrefix(r.Method, protocol.FindMethodPrefix)
 	if isFind {
 		q.Index = index

@@ -19,8 +19,6 @@ type FindQuery struct {
 	From, To   string
 	IsBackward bool
 	Cursor     string // of the hit after which it continues, or ""
-
-	skipsDuplicates bool // see calls.ListQuery
 }
 
 // Hit is a key that a query of a secondary index has found, with its state, its indexed value and
@@ -36,12 +34,14 @@ func (d *Type) Find(ctx context.Context, a calls.Holder, q FindQuery) iter.Seq2[
 	return func(yield func(Hit, error) bool) {
 		after, err := base64.RawURLEncoding.DecodeString(q.Cursor)
 		if err != nil || len(after) > 0 && !strings.HasPrefix(string(after), q.Index.Name+"/") {
-			yield(Hit{}, &rpc.Error{Class: rpc.ErrRejected, Type: d.Name, Key: "*", Method: calls.FindPrefix + q.Index.Name,
-				Text: "the cursor does not come from this index"})
+			yield(Hit{}, d.findError(q.Index, rpc.ErrRejected, "the cursor does not come from this index"))
 			return
 		}
-		list := calls.ListQuery{Type: d.Name, Index: q.Index.Name, From: q.From, To: q.To, After: string(after),
-			SkipsDuplicates: q.skipsDuplicates}
+		if why := calls.Of(a).Placement().WhyUnfitFor(d.Name, q.Index.Name, d.SchemaVersion); why != "" {
+			yield(Hit{}, d.findError(q.Index, rpc.ErrUnavailable, why))
+			return
+		}
+		list := calls.ListQuery{Type: d.Name, Index: q.Index.Name, From: q.From, To: q.To, After: string(after)}
 		if q.IsBackward {
 			list.Direction = protocol.Backward
 		}
@@ -57,6 +57,10 @@ func (d *Type) Find(ctx context.Context, a calls.Holder, q FindQuery) iter.Seq2[
 	}
 }
 
+func (d *Type) findError(x *Index, class rpc.Class, text string) error {
+	return &rpc.Error{Class: class, Type: d.Name, Key: "*", Method: calls.FindPrefix + x.Name, Text: text}
+}
+
 // Count returns the number of entries of a secondary index whose values are in the range of q.
 func (d *Type) Count(ctx context.Context, a calls.Holder, q FindQuery) (n int, _ error) {
 	for _, err := range d.Find(ctx, a, q) {
@@ -69,17 +73,13 @@ func (d *Type) Count(ctx context.Context, a calls.Holder, q FindQuery) (n int, _
 }
 
 // Get returns the key that has a value of a unique index. It fails with rpc.ErrNotFound if there is
-// none, and with rpc.ErrUnavailable if there are several, none of which has claimed it yet.
+// none, and with rpc.ErrUnavailable if there are several. Which of them has claimed it is a matter of timing.
 func (d *Type) Get(ctx context.Context, a calls.Holder, x *Index, value string) (Hit, error) {
-	fail := func(class rpc.Class, text string) (Hit, error) {
-		return Hit{}, &rpc.Error{Class: class, Type: d.Name, Key: "*", Method: calls.FindPrefix + x.Name, Text: text}
-	}
 	// A value that moves during a query may be found under both keys, so two hits prove nothing yet.
 	const maxQueries = 3
 	for range maxQueries {
 		var hits []Hit
-		// A key from before the index may have the value too, but it belongs to the one with the claim.
-		for h, err := range d.Find(ctx, a, FindQuery{Index: x, From: value, To: value, skipsDuplicates: true}) {
+		for h, err := range d.Find(ctx, a, FindQuery{Index: x, From: value, To: value}) {
 			if err != nil {
 				return Hit{}, err
 			}
@@ -90,10 +90,10 @@ func (d *Type) Get(ctx context.Context, a calls.Holder, x *Index, value string) 
 		}
 		switch len(hits) {
 		case 0:
-			return fail(rpc.ErrNotFound, "no key has this value")
+			return Hit{}, d.findError(x, rpc.ErrNotFound, "no key has this value")
 		case 1:
 			return hits[0], nil
 		}
 	}
-	return fail(rpc.ErrUnavailable, "several keys have this value; see: cluster index status")
+	return Hit{}, d.findError(x, rpc.ErrUnavailable, "several keys have this value; see: cluster index status")
 }

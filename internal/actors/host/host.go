@@ -72,6 +72,7 @@ type Config struct {
 	Caller       *calls.Caller // has the member's ID and limits
 	Node         calls.Holder  // makes the calls of actors
 	Peers        Peers         // only workflows need it
+	Member       Member
 	Clock        Clock         // nil: time.Now
 	Retention    time.Duration // of the outcomes of calls with a caller's idempotency key
 	Incoming     []rpc.Interceptor

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
 )
@@ -57,17 +58,24 @@ func IsIndexName(name string) bool {
 	return name != "" && len(name) <= maxTypeName && !strings.ContainsAny(name, "/@ \t\n\x00")
 }
 
-// mark returns the label with which a key records in its protocol.IndexSet that x has processed it. It
-// has no schema version: a conversion updates the index as any write does.
-func (x *Index) mark() string {
-	if x.IsUnique {
-		return x.Name + protocol.ClaimedSuffix
-	}
-	return x.Name
+// indexMarks are the labels with which a key records in its protocol.IndexSet how the current build of an
+// index has processed it.
+type indexMarks struct {
+	added    string // it has its entries
+	complete string // it has also claimed its values, if the index is unique
+	failed   string // it could not be added with all its values
 }
 
-// failedMark returns the label of a key that x could not add with all its values.
-func (x *Index) failedMark() string { return protocol.FailedPrefix + x.Name }
+func (d *Type) marksOf(p *membership.Placement, x *Index) indexMarks {
+	mark := p.BuildOf(d.Name, x.Name).Build.Mark()
+	m := indexMarks{added: mark, complete: mark, failed: protocol.FailedPrefix + mark}
+	if x.IsUnique {
+		m.complete += protocol.ClaimedSuffix
+	}
+	return m
+}
+
+func (h *Host) placement() *membership.Placement { return h.cfg.Caller.Placements.Placement() }
 
 func (d *Type) hasUniqueIndex() bool {
 	return slices.ContainsFunc(d.indexes, func(x *Index) bool { return x.IsUnique })
@@ -137,6 +145,7 @@ func (i *instance) updateIndexes(ctx context.Context, st *state, e *protocol.Exe
 
 // addTerms brings a key's entries in one secondary index up to date. It returns the key's mark for that index.
 func (u *indexUpdate) addTerms(ctx context.Context, index *Index) (string, error) {
+	marks := u.i.d.marksOf(u.i.h.placement(), index)
 	storedValues := sync.OnceValues(func() ([]string, error) { return u.i.storedValues(u.e, index) })
 	isNew := func(value string) bool {
 		stored, _ := storedValues()
@@ -154,11 +163,12 @@ func (u *indexUpdate) addTerms(ctx context.Context, index *Index) (string, error
 		prefix := protocol.TermPrefix + index.Name + "/"
 		maps.DeleteFunc(u.obsolete, func(page string, _ bool) bool { return strings.HasPrefix(page, prefix) })
 		u.i.h.noteIndexProblem(u.i.key, index, u.i.redact(err))
-		return protocol.FailedPrefix + index.mark(), nil
+		return protocol.FailedPrefix + marks.complete, nil
 	}
-	prefix, mark := "", index.mark()
+	prefix, mark := "", marks.complete
 	for _, value := range values {
-		err := u.addTerm(ctx, index, value)
+		v := indexedValue{index: index, value: value, isNew: func() bool { return isNew(value) }}
+		err := u.addTerm(ctx, v, marks)
 		if err == nil {
 			continue
 		}
@@ -171,15 +181,23 @@ func (u *indexUpdate) addTerms(ctx context.Context, index *Index) (string, error
 			// The problem may last. With this mark, the key does not keep the index from being ready.
 			prefix = protocol.FailedPrefix
 		} else { // the claim is unavailable; without the suffix, BuildIndexes will try again
-			mark = strings.TrimSuffix(mark, protocol.ClaimedSuffix)
+			mark = marks.added
 		}
 	}
 	return prefix + mark, nil
 }
 
+// indexedValue is one value that a key has in an index at the end of a turn.
+type indexedValue struct {
+	index *Index
+	value string
+	isNew func() bool // reports whether the stored state lacks it; the first call decodes that state
+}
+
 // addTerm makes sure that the key has the page of one value, and claims the value if the index is unique.
 // Queries find the key even if the claim fails.
-func (u *indexUpdate) addTerm(ctx context.Context, index *Index, value string) (err error) {
+func (u *indexUpdate) addTerm(ctx context.Context, v indexedValue, marks indexMarks) (err error) {
+	index, value := v.index, v.value
 	if len(value) > MaxValueBytes {
 		return protocol.Errorf(protocol.AppInvalid, "%s would have a value of more than %d bytes in index %s; "+
 			"index a hash of it instead", u.i.key, MaxValueBytes, index.Name)
@@ -187,9 +205,9 @@ func (u *indexUpdate) addTerm(ctx context.Context, index *Index, value string) (
 	page := protocol.Change{Name: protocol.TermPrefix + protocol.Term(index.Name, value)}
 	token, exists := u.e.State.Data(page.Name)
 	delete(u.obsolete, page.Name)
-	isClaimed := exists && u.marks.Has(index.mark()) && len(token) > 0 && string(token) != protocol.DuplicateToken
+	isClaimed := exists && u.marks.Has(marks.complete) && len(token) > 0 && string(token) != protocol.DuplicateToken
 	if index.IsUnique && !isClaimed {
-		page.Data, err = u.i.claim(ctx, index, value)
+		page.Data, err = u.i.claim(ctx, v)
 	}
 	if err != nil && u.i.d.CodeOf(err) == protocol.AppDuplicate {
 		page.Data = []byte(protocol.DuplicateToken)
@@ -200,13 +218,18 @@ func (u *indexUpdate) addTerm(ctx context.Context, index *Index, value string) (
 	return err
 }
 
-// valuesOf returns the distinct values under which a secondary index must list a state, sorted.
+// distinctValues returns the distinct values under which x must list a state, sorted.
+func (x *Index) distinctValues(st *state) []string {
+	values := slices.Compact(slices.Sorted(slices.Values(x.Values(st.ptr.Interface()))))
+	return slices.DeleteFunc(values, func(v string) bool { return v == "" })
+}
+
+// valuesOf is like distinctValues, but fails if the function of the index panics or returns too many.
 func (i *instance) valuesOf(index *Index, st *state) (values []string, err error) {
 	err = i.protected("index "+index.Name, func() error {
-		values = slices.Compact(slices.Sorted(slices.Values(index.Values(st.ptr.Interface()))))
+		values = index.distinctValues(st)
 		return nil
 	})
-	values = slices.DeleteFunc(values, func(v string) bool { return v == "" })
 	if len(values) > maxValues {
 		err = protocol.Errorf(protocol.AppInvalid, "%s would have %d values in index %s; at most %d are allowed",
 			i.key, len(values), index.Name, maxValues)

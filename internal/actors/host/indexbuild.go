@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"chainmail/coordinator/membership"
@@ -29,8 +28,8 @@ const (
 )
 
 // BuildIndexes adds this member's share of the keys to the indexes that lack them, until ctx is done. Keys
-// lack an index after it was added to their type, and after a restore. Those that have failed are tried
-// again after migrateInterval or more.
+// lack an index after it was added to their type, when it is rebuilt, and after a restore. Those that have
+// failed are tried again after migrateInterval or more.
 func (h *Host) BuildIndexes(ctx context.Context, copies CopyLister, counter IndexCounter) {
 	types := slices.DeleteFunc(slices.Clone(h.cfg.Types), func(d *Type) bool { return len(d.indexes) == 0 })
 	nextRetry := map[*Type]time.Time{}
@@ -39,15 +38,17 @@ func (h *Host) BuildIndexes(ctx context.Context, copies CopyLister, counter Inde
 		for _, d := range types {
 			var missing, failed []*Index
 			for _, x := range d.indexes {
+				p := h.placement()
+				marks := d.marksOf(p, x)
 				// Until an index is enforced, a member without it may take the keys out again.
 				c := membership.Constraint{Type: d.Name, Index: x.Name, IsUnique: x.IsUnique}
-				if !h.cfg.Caller.Placements.Placement().Constraints.Has(c) {
+				if !p.Constraints.Has(c) {
 					continue
 				}
-				if _, n := counter.Indexed(d.Name, x.mark()); n > 0 {
+				if _, n := counter.Indexed(d.Name, marks.complete); n > 0 {
 					missing = append(missing, x)
 				}
-				if n, _ := counter.Indexed(d.Name, x.failedMark()); n > 0 && time.Now().After(nextRetry[d]) {
+				if n, _ := counter.Indexed(d.Name, marks.failed); n > 0 && time.Now().After(nextRetry[d]) {
 					failed = append(failed, x)
 				}
 			}
@@ -68,9 +69,9 @@ func (h *Host) BuildIndexes(ctx context.Context, copies CopyLister, counter Inde
 // failed has failed. It returns the time that it has spent on finding them.
 func (h *Host) buildIndexes(ctx context.Context, copies CopyLister, d *Type, missing, failed []*Index) time.Duration {
 	selects := func(pages protocol.Pages) bool {
-		marks := protocol.IndexSetOf(pages)
-		return slices.ContainsFunc(missing, func(x *Index) bool { return marks.IsMissing(x.mark()) }) ||
-			slices.ContainsFunc(failed, func(x *Index) bool { return marks.Has(x.failedMark()) })
+		p, set := h.placement(), protocol.IndexSetOf(pages)
+		return slices.ContainsFunc(missing, func(x *Index) bool { return set.IsMissing(d.marksOf(p, x).complete) }) ||
+			slices.ContainsFunc(failed, func(x *Index) bool { return set.Has(d.marksOf(p, x).failed) })
 	}
 	return h.convertAll(ctx, copies, d, selects, func(name string, err error) {
 		if err == nil {
@@ -107,19 +108,7 @@ func (i *instance) runConvert(ctx *turnCtx, e *protocol.Execute) *protocol.Execu
 	if err != nil {
 		return i.failed(&ctx.turn, e, err)
 	}
-	isMigrated := len(changes) > 0
-	if isMigrated && slices.ContainsFunc(x.Changes, i.d.removesTerm) && i.h.mayLog(i.d.Name+" terms") {
-		i.h.log.Warn("a conversion has changed indexed values, so queries find old and new ones until all keys "+
-			"are converted; to avoid that, give the index a new name", "type", i.d.Name)
-	}
 	return x
-}
-
-// removesTerm reports whether a change takes a value out of an index that d has.
-func (d *Type) removesTerm(ch protocol.Change) bool {
-	term, isTerm := strings.CutPrefix(ch.Name, protocol.TermPrefix)
-	index, _ := protocol.ParseTerm(term)
-	return ch.Delete && isTerm && d.Index(index) != nil
 }
 
 // runSkipIndexes marks the key as failed in each index that lacks it. It does not load the state, and
@@ -127,13 +116,15 @@ func (d *Type) removesTerm(ch protocol.Change) bool {
 func (i *instance) runSkipIndexes(e *protocol.Execute) *protocol.Executed {
 	x := e.Outcome()
 	before := protocol.IndexSetOf(e.State)
-	after := string(before)
+	after := protocol.IndexSetPrefix // without the marks of earlier builds, for which a page's name has no room
 	for _, index := range i.d.indexes {
-		if before.IsMissing(index.mark()) {
-			after += protocol.FailedPrefix + index.mark() + "/"
+		marks := i.d.marksOf(i.h.placement(), index)
+		if before.IsMissing(marks.complete) || before.Has(marks.failed) {
+			after += protocol.FailedPrefix
 		}
+		after += marks.complete + "/"
 	}
-	if after == string(before) {
+	if before == "" || after == string(before) {
 		return x
 	}
 	x.Changes = []protocol.Change{{Name: after}}

@@ -155,7 +155,8 @@ func (m *Method) Ask(ctx context.Context, s calls.Sender, c calls.Call, answer a
 }
 
 // do makes a call of m. The owner encodes the answer of a getter in its own schema version. If this
-// program would not decode that exactly, do reads the stored state instead, as a watcher does.
+// program would not decode that exactly, or Migrate changes its fields, do reads the stored state instead,
+// as a watcher does.
 func (m *Method) do(ctx context.Context, s calls.Sender, c calls.Call) (protocol.Result, error) {
 	if c.IdempotencyKey != "" && s.Placement().Cluster() < upgrade.SetFieldHashes {
 		// An owner of version 0.1.0 compares the bytes with those that such a caller has sent.
@@ -166,7 +167,8 @@ func (m *Method) do(ctx context.Context, s calls.Sender, c calls.Call) (protocol
 	if err != nil || !m.IsGetter || !membership.HasOtherSchema(s.Placement(), d.Name, d.SchemaVersion) {
 		return r, err
 	}
-	if v := reflect.New(d.State).Interface(); d.Decode(r.Body, v) == nil {
+	mayMisread := membership.MayMisread(s.Placement(), d.Name, d.SchemaVersion, d.stateFields())
+	if v := reflect.New(d.State).Interface(); !mayMisread && d.Decode(r.Body, v) == nil {
 		if again, _ := d.Encode(v); bytes.Equal(again, r.Body) {
 			return r, nil
 		}

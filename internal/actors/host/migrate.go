@@ -79,11 +79,11 @@ func (d *Type) IsNewer(pages map[string][]byte) bool {
 }
 
 // AsOwnVersion relabels a state of a later schema version with the version of d, for a reader, if that
-// version has kept all fields of d. Otherwise it returns pages. So a program can still read while its
-// successor is rolled out, and never decodes a field that is gone as zero.
+// version has kept all fields of d with their meaning. Otherwise it returns pages. So a program can still
+// read while its successor is rolled out, and never takes a missing field for zero, or cents for euros.
 func (d *Type) AsOwnVersion(p *membership.Placement, pages map[string][]byte) map[string][]byte {
 	stored, err := schemaVersionIn(pages)
-	if err != nil || stored <= d.SchemaVersion || !membership.KeepsFields(p, d.Name, stored, d.stateFields()) {
+	if err != nil || stored <= d.SchemaVersion || !membership.CanRead(p, d.Name, d.SchemaVersion, stored, d.stateFields()) {
 		return pages
 	}
 	pages = maps.Clone(pages)
@@ -96,6 +96,9 @@ func (d *Type) AsOwnVersion(p *membership.Placement, pages map[string][]byte) ma
 func (d *Type) IsOld(pages map[string][]byte) bool {
 	return d.SchemaVersion > 0 && d.isOld(pagesFrom(pages))
 }
+
+// IsOldCopy is like IsOld for the sorted pages of a copy.
+func (d *Type) IsOldCopy(pages []protocol.Page) bool { return d.isOld(protocol.NewPages(pages)) }
 
 // isOld reports whether a state exists and has an earlier schema version than d.
 func (d *Type) isOld(pages protocol.Pages) bool {

@@ -1,0 +1,196 @@
+package membership
+
+import (
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"strconv"
+)
+
+// Nothing identifies the function of an index, or tells what a Migrate function does to its values. So
+// each member tries its program on the states that it stores, and disputes an index whose entries it
+// would have written differently.
+//
+//	           a replica set has no owner
+//	           that does not dispute it              a member has started or stopped,
+//	┌───────┐ ───────────────────────────► ┌────────────┐ ─┐ and some member disputes
+//	│ ready │                              │ rebuilding │  │ the new entries
+//	└───────┘ ◄─────────────────────────── └────────────┘ ◄┘
+//	           all keys have new entries,
+//	           and no member disputes them
+//
+// While the index is ready, a member that disputes it owns no keys of its type. So a canary does no harm,
+// and can be rolled back. During a rebuild all members own keys, and the index gives no answers and no new
+// unique values. Members with the former program may spoil a rebuild, which is why it can begin again.
+
+// Build is one attempt to give all keys of a type their entries in an index.
+type Build struct {
+	Type  string `json:"type,omitempty" since:"2"`
+	Index string `json:"index,omitempty" since:"2"`
+	// Number counts the earlier builds under this name, so that their entries do not count for this one.
+	// Those of cluster version 1 are not known, and only a dispute makes their entries obsolete.
+	Number int `json:"number,omitempty" since:"2"`
+}
+
+// MarkSeparator separates the name of an index from the number of its build in a mark.
+const MarkSeparator = "@"
+
+// Mark returns the label with which a key records that the build has processed it.
+func (b Build) Mark() string {
+	if b.Number == 0 {
+		return b.Index
+	}
+	return b.Index + MarkSeparator + strconv.Itoa(b.Number)
+}
+
+// BuildState is the latest build of an index. It stays after the index is dropped, for its number.
+type BuildState struct {
+	Build        Build    `json:"build,omitzero" since:"2"`
+	DisputedBy   []string `json:"disputed_by,omitempty" since:"2"` // IDs of members, sorted
+	IsRebuilding bool     `json:"rebuilding,omitempty" since:"2"`
+	// Schema is the type's schema version when the last rebuild began. Earlier ones ask for the former values.
+	Schema int `json:"schema,omitempty" since:"2"`
+	// Processes is the result of hashProcesses when the rebuild began.
+	Processes uint64 `json:"processes,omitempty,string" since:"2"`
+}
+
+// BuildOf returns the latest build of an index.
+func (p *Placement) BuildOf(typ, index string) BuildState {
+	if i := p.findBuild(typ, index); i >= 0 {
+		return p.Builds[i]
+	}
+	return BuildState{Build: Build{Type: typ, Index: index}}
+}
+
+func (p *Placement) findBuild(typ, index string) int {
+	return slices.IndexFunc(p.Builds, func(s BuildState) bool { return s.Build.Type == typ && s.Build.Index == index })
+}
+
+// setBuild replaces the latest build of an index. It modifies no slice that p shares with its copies.
+func (p *Placement) setBuild(s BuildState) {
+	p.Builds = slices.Clone(p.Builds)
+	if i := p.findBuild(s.Build.Type, s.Build.Index); i >= 0 {
+		p.Builds[i] = s
+	} else {
+		p.Builds = append(p.Builds, s)
+	}
+}
+
+// next returns the build that follows b.
+func (b Build) next() Build {
+	b.Number++
+	return b
+}
+
+// rebuild makes all entries of a build obsolete.
+func (p *Placement) rebuild(b Build) {
+	p.setBuild(BuildState{Build: b.next(), IsRebuilding: true, Schema: p.Schemas[b.Type], Processes: p.hashProcesses()})
+}
+
+// hashProcesses returns a hash of the processes that may own keys. A program changes only with it.
+func (p *Placement) hashProcesses() uint64 {
+	hash := fnv.New64a()
+	for _, m := range p.Members {
+		if p.Places(m.ID) && !m.Down {
+			fmt.Fprintln(hash, m.ID, m.Incarnation, m.Start)
+		}
+	}
+	return hash.Sum64()
+}
+
+// disputedBy returns the builds of a type's indexes that keep a member from owning its keys.
+func (p *Placement) disputedBy(member, typ string) (builds []Build) {
+	for _, s := range p.Builds {
+		if s.Build.Type == typ && !s.IsRebuilding && slices.Contains(s.DisputedBy, member) {
+			builds = append(builds, s.Build)
+		}
+	}
+	return builds
+}
+
+// setDisputes records that a member disputes these builds and no others. It reports whether that is news.
+func (p *Placement) setDisputes(member string, builds []Build) (hasChanged bool) {
+	for _, c := range p.Constraints {
+		s := p.BuildOf(c.Type, c.Index)
+		i, wasDisputed := slices.BinarySearch(s.DisputedBy, member)
+		switch isDisputed := slices.Contains(builds, s.Build); {
+		case isDisputed == wasDisputed:
+			continue
+		case isDisputed:
+			s.DisputedBy = slices.Insert(slices.Clone(s.DisputedBy), i, member)
+		case len(s.DisputedBy) == 1:
+			s.DisputedBy = nil // as after a snapshot
+		default:
+			s.DisputedBy = slices.Delete(slices.Clone(s.DisputedBy), i, i+1)
+		}
+		p.setBuild(s)
+		hasChanged = true
+	}
+	return hasChanged
+}
+
+// repeatRebuilds begins those rebuilds again in which programs have disagreed, if they may agree now.
+func (p *draft) repeatRebuilds() {
+	for _, s := range p.Builds {
+		isSpoiled := s.IsRebuilding && len(s.DisputedBy) > 0
+		if isSpoiled && s.Processes != p.hashProcesses() && !HasMemberBehind(&p.Placement, s.Build.Type) {
+			p.rebuild(s.Build)
+		}
+	}
+}
+
+// markRebuilt ends a rebuild. The leader has found that all keys are in it, and that the members have
+// tried their programs on them.
+func (p *draft) markRebuilt(b Build) Result {
+	s := p.BuildOf(b.Type, b.Index)
+	if s.Build != b || !s.IsRebuilding {
+		return Result{Code: CodeUnchanged}
+	}
+	if why := p.WhyRebuildWaits(s); why != "" {
+		return reject(CodeNotReady, "index %s of type %s: %s", b.Index, b.Type, why)
+	}
+	p.setBuild(BuildState{Build: b, Schema: s.Schema})
+	return Result{}
+}
+
+// WhyRebuildWaits returns why a rebuild cannot end even if all keys are in it, or "".
+func (p *Placement) WhyRebuildWaits(s BuildState) string {
+	switch {
+	case HasMemberBehind(p, s.Build.Type): // nobody may have tried Migrate on the keys of that member
+		return "it waits for the end of the rollout"
+	case len(s.DisputedBy) > 0:
+		return "members find different values for one state; finish or undo the rollout, " +
+			"and let the function of the index depend only on the stored fields"
+	}
+	return ""
+}
+
+// WhyUnfitFor returns why the entries of an index are wrong for a program with the given schema version,
+// or "". During a rollout, a dispute of one member counts for all programs with its version.
+func (p *Placement) WhyUnfitFor(typ, index string, schema int) string {
+	s := p.BuildOf(typ, index)
+	if schema < s.Schema {
+		return fmt.Sprintf("the index has the values of schema version %d, and this program has version %d", s.Schema, schema)
+	}
+	for _, id := range s.DisputedBy {
+		m, _ := p.Member(id)
+		if t, ok := p.definition(m, typ); ok && t.Schema == schema && HasEarlierSchema(p, typ, schema) {
+			return fmt.Sprintf("schema version %d has other values in the index, which is rebuilt when its rollout is final", schema)
+		}
+	}
+	return ""
+}
+
+// HasUntriedOwner reports whether a member owns keys of a type while it starts, as after a restart of the
+// whole cluster. Its program may dispute their indexes yet.
+func HasUntriedOwner(p *Placement, typ string) bool {
+	if !slices.ContainsFunc(p.Members, func(m Member) bool { return m.Phase == Starting && !m.Down }) {
+		return false
+	}
+	for set := range p.ReplicaSets(max(p.Count(typ), 1)) { // a pinned key has one replica
+		if m, _ := p.Member(p.Owner(typ, set)); m.Phase == Starting {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,104 @@
+package membership
+
+import (
+	"slices"
+
+	"chainmail/internal/upgrade"
+)
+
+// Trial is what a member has found by trying its program on the states that it stores. It is also the
+// command that records this, in place of the member's earlier disputes.
+type Trial struct {
+	Member      string       `json:",omitempty" since:"2"`
+	Start       uint64       `json:",omitempty" since:"2"`
+	Disputes    []Build      `json:",omitempty" since:"2"` // the program would have written other entries
+	Conversions []Conversion `json:",omitempty" since:"2"`
+}
+
+// Conversion lists the fields to which Migrate gives other values between two schema versions. The meaning
+// of such a field may have changed, so programs of the earlier version must not read it any more.
+type Conversion struct {
+	Type    string   `json:"type,omitempty" since:"2"`
+	From    int      `json:"from,omitempty" since:"2"`
+	To      int      `json:"to,omitempty" since:"2"`
+	Changes []string `json:"changes,omitempty" since:"2"` // each is a Field.Path; sorted
+}
+
+// IsNews reports whether t would change p.
+func (t Trial) IsNews(p *Placement) bool {
+	return (&draft{Placement: *p}).recordTrial(t).Code == CodeOK
+}
+
+func (p *draft) recordTrial(t Trial) Result {
+	if m, ok := p.Member(t.Member); !ok || m.Start != t.Start { // the process may have had another program
+		return Result{Code: CodeUnchanged}
+	}
+	hasChanged := p.setDisputes(t.Member, t.Disputes)
+	for _, c := range t.Conversions {
+		hasChanged = p.addConversion(c) || hasChanged
+	}
+	if !hasChanged {
+		return Result{Code: CodeUnchanged}
+	}
+	return Result{}
+}
+
+// addConversion merges c with what other members have found. It reports whether c is news.
+func (p *draft) addConversion(c Conversion) bool {
+	i := slices.IndexFunc(p.Conversions, func(o Conversion) bool { return o.Type == c.Type && o.From == c.From && o.To == c.To })
+	if i < 0 {
+		p.Conversions = append(slices.Clip(p.Conversions), c)
+		return true
+	}
+	known := p.Conversions[i].Changes
+	c.Changes = slices.Compact(slices.Sorted(slices.Values(slices.Concat(known, c.Changes))))
+	if len(c.Changes) == len(known) {
+		return false
+	}
+	p.Conversions = slices.Clone(p.Conversions)
+	p.Conversions[i] = c
+	return true
+}
+
+// CanRead reports whether a program with the schema version own and the given fields can read a state of
+// the later version stored. That version must have all those fields, with their kinds and their meaning.
+func CanRead(p *Placement, typ string, own, stored int, fields []Field) bool {
+	isKept := false
+	for _, t := range definitionsOnRing(p, typ) {
+		if t.Schema != stored {
+			continue
+		}
+		if slices.ContainsFunc(fields, func(f Field) bool { return !slices.Contains(t.Fields, f) }) {
+			return false
+		}
+		isKept = true
+	}
+	return isKept && keepsMeaning(p, typ, own, stored, fields)
+}
+
+// keepsMeaning reports whether Migrate is known to leave the given fields alone between two schema versions.
+func keepsMeaning(p *Placement, typ string, from, to int, fields []Field) bool {
+	isTried := p.Cluster() < upgrade.Trials // then no member can tell
+	for _, c := range p.Conversions {
+		if c.Type != typ {
+			continue
+		}
+		isBetween := from <= c.From && c.From < to
+		if isBetween && slices.ContainsFunc(fields, func(f Field) bool { return slices.Contains(c.Changes, f.Path) }) {
+			return false
+		}
+		isTried = isTried || c.To == to
+	}
+	return isTried
+}
+
+// MayMisread reports whether a program with the given schema version and fields may find another meaning in
+// a whole state that some member has encoded in its own version.
+func MayMisread(p *Placement, typ string, schema int, fields []Field) bool {
+	for _, t := range definitionsOnRing(p, typ) {
+		if t.Schema != schema && !keepsMeaning(p, typ, min(schema, t.Schema), max(schema, t.Schema), fields) {
+			return true
+		}
+	}
+	return false
+}

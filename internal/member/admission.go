@@ -1,0 +1,151 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"chainmail/coordinator/membership"
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/raw"
+	"chainmail/internal/upgrade"
+	"chainmail/rpc"
+)
+
+// This file has what a member must not do before its program has passed the trial.
+
+// maxRegistrationDelay is how long the trial of a new schema version may delay the registration. Until then the
+// member is no replica, and the leader would remove it in the end.
+const maxRegistrationDelay = 30 * time.Second
+
+// admitRegistration returns an error unless this process may register. If no other member can own its
+// keys, the registration makes its schema versions final. So a broken Migrate must be found before.
+func (t *trial) admitRegistration(ctx context.Context) error {
+	isAhead := func(d *host.Type) bool { return d.NeedsTrial() && d.SchemaVersion > t.Placement().Schemas[d.Name] }
+	if slices.ContainsFunc(t.Host.Types(), isAhead) && time.Since(t.began) < maxRegistrationDelay {
+		if err := t.awaitFirstPass(ctx, maxRoundInterval); err != nil {
+			return err
+		}
+	}
+	return t.refuseIfBroken(ctx)
+}
+
+// awaitFirstPass waits until all copies were tried once, but no longer than timeout.
+func (t *trial) awaitFirstPass(ctx context.Context, timeout time.Duration) error {
+	if t.result.Load() != nil {
+		return nil
+	}
+	select {
+	case <-t.passed:
+		return nil
+	case <-time.After(timeout):
+	case <-ctx.Done():
+	}
+	return fmt.Errorf("member %s is still trying its program on the stored states", t.ID)
+}
+
+// admitOwner returns an error unless this process may own keys. The Raft log then has its findings.
+func (t *trial) admitOwner(ctx context.Context) error {
+	ctx, done := context.WithTimeout(ctx, attemptTimeout)
+	defer done()
+	if err := t.AwaitTrial(ctx); err != nil {
+		return err
+	}
+	if err := t.refuseIfBroken(ctx); err != nil {
+		return err
+	}
+	for _, r := range t.findings().migrations {
+		if r.Failed > 0 {
+			t.Logger.Warn("Migrate fails for some stored states; their keys cannot be used in the new schema version",
+				"member", t.ID, "type", r.Type.Name, "keys", r.Tried, "failed", r.Failed, "error", r.Failure)
+		} else {
+			t.Logger.Info("Migrate has converted all stored states on trial", "member", t.ID, "type", r.Type.Name, "keys", r.Tried)
+		}
+	}
+	return nil
+}
+
+// findings returns the results of the trial so far.
+func (t *trial) findings() trialResult {
+	if r := t.result.Load(); r != nil {
+		return *r
+	}
+	return trialResult{}
+}
+
+// refuseIfBroken stops the member if one of its schema versions does not fit the stored states, and can
+// still be rolled back. Once it is final, no other program could serve the remaining keys.
+func (t *trial) refuseIfBroken(ctx context.Context) error {
+	if t.whyBroken(t.Placement()) == "" {
+		return nil
+	}
+	p, err := t.Coordinator.LeaderPlacement(ctx) // the own one may still be that of an early entry of the log
+	if err != nil {
+		return err
+	}
+	if why := t.whyBroken(p); why != "" {
+		err = fmt.Errorf("%w: the program of member %s does not fit its stored states: %s", ErrTypes, t.ID, why)
+		t.Engine.Fail(err)
+	}
+	return err
+}
+
+func (t *trial) whyBroken(p *membership.Placement) string {
+	found := t.findings()
+	for _, r := range found.migrations {
+		if r.IsBroken() && r.Type.SchemaVersion > p.Schemas[r.Type.Name] {
+			return fmt.Sprintf("Migrate of type %s fails for %d of %d states, and has changed none: %s",
+				r.Type.Name, r.Failed, r.Tried, r.Failure)
+		}
+	}
+	for _, b := range found.report.Disputes {
+		isEnforced := p.Constraints.Has(membership.Constraint{Type: b.Type, Index: b.Index})
+		if p.Cluster() < upgrade.Trials && isEnforced && t.types()[b.Type].SchemaVersion > p.Schemas[b.Type] {
+			return fmt.Sprintf("it finds other values than index %s of type %s has; give the index a new name, "+
+				"or first run `cluster upgrade finalize`, after which it can be rebuilt", b.Index, b.Type)
+		}
+	}
+	return ""
+}
+
+// CheckIndex returns an error if the entries of an index may not be those of this process's program. It
+// waits a moment for the first pass of the trial. It implements host.Member.
+func (t *trial) CheckIndex(ctx context.Context, typ, index string) error {
+	d := t.types()[typ]
+	if d == nil {
+		return nil
+	}
+	if err := t.awaitFirstPass(ctx, maxRoundInterval); err != nil {
+		return err
+	}
+	p := t.Placement()
+	s := p.BuildOf(typ, index)
+	isEnforced := p.Constraints.Has(membership.Constraint{Type: typ, Index: index})
+	// At cluster version 1 nothing would end the dispute, whose cause may lie before the upgrade.
+	if p.Cluster() >= upgrade.Trials && isEnforced && slices.Contains(t.findings().report.Disputes, s.Build) {
+		return fmt.Errorf("the program of member %s finds other values than the index has, "+
+			"which is rebuilt when its rollout is final; see: cluster index status", t.ID)
+	}
+	return nil
+}
+
+// checkQuery returns an error if q is a query that this process's program makes of an index that does not fit it.
+func (t *trial) checkQuery(ctx context.Context, q *protocol.Request) error {
+	index, isQuery := strings.CutPrefix(q.Method, protocol.FindMethodPrefix)
+	if !isQuery {
+		return nil
+	}
+	if err := t.CheckIndex(ctx, q.Key.Type, index); err != nil {
+		return &rpc.Error{Class: rpc.ErrUnavailable, Text: err.Error()}
+	}
+	return nil
+}
+
+// Scan is Scanner.Scan. It implements host.Member.
+func (e *env) Scan(ctx context.Context, q calls.ListQuery) (raw.ListPage, error) {
+	return e.Scanner.Scan(ctx, q)
+}

@@ -1,0 +1,279 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/syncx"
+	"chainmail/internal/upgrade"
+)
+
+const (
+	// maxWrittenKeys bounds the keys that wait for a trial. With more, all copies are tried again.
+	maxWrittenKeys = 1 << 16
+	// trialPage is the number of copies that are read at once.
+	trialPage = 256
+	// A member that disputes an index tries all its copies again, because the reason may be gone. The pause
+	// is retrialPause plus retrialCost times the duration of the last pass.
+	retrialPause = 30 * time.Second
+	retrialCost  = 20
+)
+
+// trial tries this process's Migrate and index functions on the copies that the member stores, and reports
+// the findings to the Raft log; see membership.Trial. It tries all copies when the process starts. Then it
+// tries those that arrive with other index entries or an earlier schema version, because other programs may
+// go on writing them.
+type trial struct {
+	*clusterView
+	types          func() map[string]*host.Type // those that need a trial; call it only after Start
+	wake           chan struct{}                // capacity 1
+	programsDiffer atomic.Bool
+	began          time.Time
+	passed         chan struct{}               // closed when all copies were tried once
+	result         atomic.Pointer[trialResult] // nil until then
+
+	mu        sync.Mutex
+	written   map[protocol.Key]bool // copies to try
+	needsPass bool                  // all copies are to be tried
+	next      *trialRound           // the round that will begin next
+}
+
+// trialResult is an immutable summary of host.Findings.
+type trialResult struct {
+	report     membership.Trial
+	migrations []host.MigrateResult
+}
+
+// trialRound tries the copies that were written before it began, and reports the findings.
+type trialRound struct {
+	done chan struct{}
+	err  error // set before done is closed
+}
+
+func newTrial(k *clusterView) *trial {
+	t := &trial{clusterView: k, wake: make(chan struct{}, 1), began: time.Now(), passed: make(chan struct{}),
+		written: map[protocol.Key]bool{}, needsPass: true, next: &trialRound{done: make(chan struct{})}}
+	t.types = sync.OnceValue(func() map[string]*host.Type {
+		types := map[string]*host.Type{}
+		for _, d := range t.Host.Types() {
+			if d.NeedsTrial() {
+				types[d.Name] = d
+			}
+		}
+		return types
+	})
+	return t
+}
+
+// NoteWrites schedules the trial of those copies among puts that may bring a new finding.
+func (t *trial) NoteWrites(puts []protocol.Put) {
+	if !t.isOpen() || len(t.types()) == 0 { // the first pass comes after Start
+		return
+	}
+	for i := range puts {
+		p := &puts[i]
+		d := t.types()[p.Key.Type]
+		if d == nil || p.After.IndexSet == "" { // no state
+			continue
+		}
+		hasNewEntries := p.Before.IndexSet != p.After.IndexSet || len(p.AddedTerms)+len(p.RemovedTerms) > 0
+		// The put of a large copy may lack the page with its schema version.
+		mayBeOld := d.SchemaVersion > 0 && (p.Full && d.IsOldCopy(p.Pages) || !p.Full && t.programsDiffer.Load())
+		if mayBeOld || hasNewEntries && len(d.Indexes()) > 0 {
+			t.noteWritten(p.Key)
+		}
+	}
+}
+
+func (t *trial) noteWritten(k protocol.Key) {
+	t.mu.Lock()
+	if len(t.written) < maxWrittenKeys {
+		t.written[k] = true
+	} else {
+		t.needsPass = true
+	}
+	t.mu.Unlock()
+	syncx.Signal(t.wake)
+}
+
+// AwaitTrial waits until all copies that were written so far are tried, and the Raft log has the findings.
+func (t *trial) AwaitTrial(ctx context.Context) error {
+	if len(t.types()) == 0 {
+		return nil
+	}
+	t.mu.Lock()
+	round := t.next
+	t.mu.Unlock()
+	syncx.Signal(t.wake)
+	select {
+	case <-round.done:
+		return round.err
+	case <-ctx.Done():
+		return fmt.Errorf("try the program on the stored states: %w", ctx.Err())
+	}
+}
+
+// runTrial runs rounds until the member stops.
+func (t *trial) runTrial() {
+	if len(t.types()) == 0 {
+		return
+	}
+	w := t.Coordinator.Watch()
+	defer w.Close()
+	var findings *host.Findings
+	var nextPass time.Time
+	for disputes := ""; ; {
+		p := t.Placement()
+		t.programsDiffer.Store(len(p.TypeSets) > 1)
+		// This program may be that of a member that has just found a difference. If no replica of that key
+		// looked at it again, one of them would go on owning it, and the index would never be rebuilt.
+		before := disputes
+		disputes = t.disputesOfOthers(p)
+		isDue := disputes != before && disputes != "" || t.isDisputing(p) && !time.Now().Before(nextPass)
+		round, needsPass := t.beginRound()
+		if needsPass || isDue {
+			began := time.Now()
+			findings = t.Host.NewFindings()
+			round.err = t.tryAll(findings)
+			nextPass = time.Now().Add(retrialPause + retrialCost*time.Since(began))
+		}
+		if round.err == nil {
+			round.err = t.tryWritten(findings)
+		}
+		if round.err != nil { // the engine has stopped
+			close(round.done)
+			return
+		}
+		t.publish(findings)
+		round.err = t.report()
+		close(round.done)
+
+		var timer <-chan time.Time
+		if round.err != nil {
+			timer = time.After(maxRoundInterval)
+		} else if t.isDisputing(t.Placement()) {
+			timer = time.After(time.Until(nextPass))
+		}
+		select {
+		case <-t.wake:
+		case <-w.C():
+		case <-timer:
+		case <-t.ctx.Done():
+			return
+		}
+	}
+}
+
+func (t *trial) beginRound() (round *trialRound, needsPass bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	round = t.next
+	needsPass = t.needsPass
+	t.next = &trialRound{done: make(chan struct{})}
+	t.needsPass = false
+	return round, needsPass
+}
+
+// disputesOfOthers returns a text that changes with the disputes of the other members, or "" if they have none.
+func (t *trial) disputesOfOthers(p *membership.Placement) (text string) {
+	for _, s := range p.Builds {
+		for _, id := range s.DisputedBy {
+			if id != t.ID && !s.IsRebuilding { // a rebuild writes all copies, so they are tried anyway
+				text += fmt.Sprintln(id, s.Build)
+			}
+		}
+	}
+	return text
+}
+
+func (t *trial) isDisputing(p *membership.Placement) bool {
+	return slices.ContainsFunc(p.Builds, func(s membership.BuildState) bool { return slices.Contains(s.DisputedBy, t.ID) })
+}
+
+// tryAll tries all copies of the types that need it.
+func (t *trial) tryAll(f *host.Findings) error {
+	var others []string // so that the listing has the pages
+	for _, m := range t.Placement().Members {
+		if m.ID != t.ID {
+			others = append(others, m.ID)
+		}
+	}
+	for _, d := range t.types() {
+		for page := (protocol.Listing{More: true}); page.More; {
+			var err error
+			q := protocol.CopyQuery{Index: protocol.ByName, Type: d.Name, After: page.Next, Limit: trialPage, Without: others}
+			if page, err = t.Engine.Copies(t.ctx, q); err != nil {
+				return err
+			}
+			for _, x := range page.Copies {
+				if x.Pages == nil { // the Raft log is still being read, or the key is on its way here
+					t.noteWritten(protocol.Key{Type: d.Name, Name: x.Name})
+				} else {
+					f.Try(d, x.Name, protocol.NewPages(x.Pages))
+				}
+			}
+			// Otherwise the writes during a long pass would exceed maxWrittenKeys, and cause the next one.
+			if err := t.tryWritten(f); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// tryWritten tries the copies that were noted since its last call.
+func (t *trial) tryWritten(f *host.Findings) error {
+	t.mu.Lock()
+	keys := t.written
+	t.written = map[protocol.Key]bool{}
+	t.mu.Unlock()
+	for k := range keys {
+		var pages []protocol.Page
+		if err := t.Engine.With(t.ctx, k, func(c *core.Core) { _, pages = c.State(k) }); err != nil {
+			return err
+		}
+		f.Try(t.types()[k.Type], k.Name, protocol.NewPages(pages))
+	}
+	return nil
+}
+
+// publish makes the findings known to the other goroutines, and logs each new dispute.
+func (t *trial) publish(f *host.Findings) {
+	r := &trialResult{report: f.Report(), migrations: f.MigrateResults()}
+	r.report.Member = t.ID
+	r.report.Start = t.StartNumber()
+	old := t.result.Swap(r)
+	if old == nil {
+		close(t.passed)
+	}
+	for _, b := range r.report.Disputes {
+		if old == nil || !slices.Contains(old.report.Disputes, b) {
+			t.Logger.Warn("this program finds other values than an index has stored; see cluster index status. "+
+				"The index is rebuilt when the rollout is final, and not before cluster version 2",
+				"member", t.ID, "type", b.Type, "index", b.Index)
+		}
+	}
+}
+
+// report brings the Raft log up to date with the findings.
+func (t *trial) report() error {
+	p, report := t.Placement(), t.result.Load().report
+	if p.Cluster() < upgrade.Trials || !report.IsNews(p) {
+		return nil
+	}
+	ctx, done := context.WithTimeout(t.ctx, attemptTimeout)
+	defer done()
+	if err := t.Coordinator.ReportTrial(ctx, report); err != nil {
+		return err
+	}
+	t.Coordinator.FetchPlacement(ctx) // otherwise the next round may repeat the report
+	return nil
+}
