@@ -59,8 +59,6 @@ func newPins(k *clusterView) *pins {
 	return &pins{clusterView: k, gates: map[string]gate{}, wanted: make(chan struct{}, 1)}
 }
 
-func (l *lifecycle) countPins() { l.pins.run() }
-
 // run keeps the gates and the pins up to date, until the member stops.
 func (k *pins) run() {
 	w := k.Coordinator.Watch()

@@ -40,7 +40,7 @@ var (
 //	timekeeper.run                Start       the end of ctx
 //	timekeeper.sampleClocks       Start       the end of ctx
 //	lifecycle.run                 Start       a final verdict, or the end of ctx
-//	lifecycle.countPins           Start       the end of ctx
+//	pins.run                      Start       the end of ctx
 //	trial.runTrial                Start       the end of ctx
 //	supervisor.run                Start       a failure, or the end of ctx
 //	follower.run                  Start       the end of ctx
@@ -116,7 +116,7 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 	s.wg.Go(s.fetchOnDemand)
 	s.wg.Go(s.runTrial)
 	s.wg.Go(s.lifecycle.run)
-	s.wg.Go(s.countPins)
+	s.wg.Go(s.pins.run)
 	s.wg.Go(s.supervisor.run)
 	s.wg.Go(s.pruneRemovedMembers)
 	s.wg.Go(s.reachability.run)
