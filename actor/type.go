@@ -55,7 +55,9 @@ type Options[S any] struct {
 	//
 	// Migrate must read each field that has changed its type or its name, before anything that can
 	// fail. At its start, a member calls Migrate with an empty state of each earlier version, to
-	// learn which fields it reads. The member is refused if a stored value would be lost.
+	// learn which fields it reads. The member is refused if a stored value would be lost. Then it tries
+	// Migrate on a sample state, and on all that it stores. While the rollout can be undone, the member
+	// is refused if more than one of the stored states, and more than a tenth of them, fail.
 	Migrate func(old *PreviousState, state *S) error
 
 	// OnActivate is called before the first message of an activation. Its changes are committed

@@ -60,7 +60,8 @@ func (t *Type[S]) entry(a Asker, x raw.Item) (Entry[S], error) {
 //
 // If the state of a key cannot be read, its Entry has no State and comes with an error. An iteration
 // can continue after it. The error is rpc.ErrFailed if decoding or Options.Migrate fails. It is
-// rpc.ErrUnavailable if a later schema version has changed or removed a field of this program's S.
+// rpc.ErrUnavailable if a later schema version has removed a field of this program's S, or changed its type,
+// or if its Migrate changes the values of such a field.
 type Entry[S any] struct {
 	Key   string `json:"key"`
 	Stamp string `json:"stamp"` // version of the state, formatted as in rpc.Result

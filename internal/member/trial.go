@@ -255,9 +255,10 @@ func (t *trial) publish(f *host.Findings) {
 		close(t.passed)
 	}
 	for _, b := range r.report.Disputes {
-		if old == nil || !slices.Contains(old.report.Disputes, b) {
-			t.Logger.Warn("this program finds other values than an index has stored; see cluster index status. "+
-				"The index is rebuilt when the rollout is final, and not before cluster version 2",
+		isNew := old == nil || !slices.Contains(old.report.Disputes, b)
+		if isNew && t.Placement().BuildOf(b.Type, b.Index).Build == b { // a stale copy may be in an earlier build
+			t.Logger.Warn("this program finds other values than an index has stored; "+
+				"it is rebuilt when the rollout is final, but not before cluster version 2",
 				"member", t.ID, "type", b.Type, "index", b.Index)
 		}
 	}
