@@ -178,8 +178,9 @@ func (m *mailboxes) limitsFor(a *activation, h *queuedMessage) (messages, bytes 
 }
 
 // extraBytes returns by how much h may exceed each limit on queued bytes. The requests that deliver
-// durable messages carry committed answers and pre-images, which no caller can make smaller. So such
-// a request is admitted whatever its size, as long as the queue is within its limits.
+// durable messages carry committed answers and pre-images, and a restore carries a saved key. No caller
+// can make those smaller. So such a request is admitted whatever its size, as long as the queue is
+// within its limits.
 func (h *queuedMessage) extraBytes() int {
 	if protocol.MethodOf(h.Method).HasCommittedBody {
 		return h.Size()

@@ -31,11 +31,12 @@ func TestMailboxCountsCallsSeparately(t *testing.T) {
 	}
 }
 
-// A request that delivers durable messages is admitted whatever its size, also to a busy key. Other
-// requests of that size are refused, and so is a second one while the limit is exceeded.
+// A restore, or a request that delivers durable messages, is admitted whatever its size, also to a busy key.
+// Other requests of that size are refused, and so is a second one while the limit is exceeded.
 func TestAdmitAboveLimitOnQueuedBytes(t *testing.T) {
 	const limit = 2000
-	for method, want := range map[string]bool{protocol.FetchMethod: true, protocol.ControlMethod: true, "put": false} {
+	for method, want := range map[string]bool{protocol.FetchMethod: true, protocol.ControlMethod: true,
+		protocol.RestoreMethod: true, "put": false} {
 		for waiting := range 3 {
 			o := newShards(Config{Limits: protocol.Limits{QueuedBytes: limit}}, 1, 0, &contents{})[0].owner
 			s := &slot{id: protocol.Key{Type: "t", Name: "k"}, act: &activation{work: new(work)}}

@@ -117,7 +117,7 @@ var internalMethods = map[string]Method{
 	IdleMethod:    {IsUncounted: true, ReadsLocally: true},
 	DueMethod:     {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredWork: true},
 	StampMethod:   {},
-	RestoreMethod: {IsForRecords: true, CarriesWholeKey: true},
+	RestoreMethod: {IsForRecords: true, HasCommittedBody: true, CarriesWholeKey: true},
 	DeleteMethod:  {BypassesActor: true, FreesMemory: true},
 	WatchMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
 		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
