@@ -44,7 +44,7 @@ func (w *world) featureTypes(p program) []actor.Registered {
 	return append(indexedPrograms[p.schema].types(), lock.Type, queue.Type, senders, callLogs, accounts,
 		childWorkflow, stepLimit, sagas[p.schema],
 		versionedPrograms[p.schema].typ, w.idempotentProgram(p.schema).typ, p.release.program().typ,
-		w.basketType(p.schema))
+		w.basketType(p.schema), kiosks)
 }
 
 // runFeatures runs the steps, and the workers until all faults have ended. Then it checks the
@@ -78,6 +78,7 @@ func (w *world) runFeatures() bool {
 		load.start(x.run)
 	}
 	load.start(f.sendBaskets)
+	load.start(w.newCashier().run)
 	f.startConditionalLoad()
 	defer func() { f.conditional.tasks.stop() }()
 

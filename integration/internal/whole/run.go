@@ -49,7 +49,9 @@ func (w *world) run() {
 	w.finishCallers()
 	w.checkIngested()
 	w.checkIdle()
-	w.settle() // the ring must not have changed by itself since
+	if w.settle() { // the ring must not have changed by itself since
+		w.newCashier().restoreEverything()
+	}
 }
 
 // startCallers starts the callers, or lets them continue after finishCallers.

@@ -1,0 +1,178 @@
+package whole
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/dedup"
+	internalmember "chainmail/internal/member"
+	"chainmail/internal/raw"
+	"chainmail/internal/syncx"
+	"chainmail/rpc"
+)
+
+const (
+	// kioskOrders is the number of idempotency keys for each kiosk. Most of their outcomes move to records.
+	kioskOrders = 12
+	// kioskActions is the number of actions after which the cashier takes a new kiosk, because by then its
+	// snapshots have all orders.
+	kioskActions = 30
+)
+
+// kiosk has a number for each run of an order. So it shows whether an outcome has its effect.
+type kiosk struct{ Receipts map[int][]int }
+
+var (
+	kiosks    = actor.NewType("kiosk", actor.Options[kiosk]{})
+	sellOrder = actor.Handle(kiosks, "sell", func(_ context.Context, k *kiosk, order int) (receipt, error) {
+		if k.Receipts == nil {
+			k.Receipts = map[int][]int{}
+		}
+		number := int(lastReceipt.Add(1))
+		k.Receipts[order] = append(k.Receipts[order], number)
+		return receipt{number, make([]byte, dedup.MaxKeptOutcomeBytes/3)}, nil
+	})
+	readKiosk = actor.Query(kiosks, "read", func(_ context.Context, k *kiosk, _ actor.None) (kiosk, error) { return *k, nil })
+)
+
+// cashier makes and repeats calls to a kiosk, and saves and restores it in between. Whatever a restore undoes,
+// the kiosk must have run each answered call exactly once.
+type cashier struct {
+	w     *world
+	rnd   *rand.Rand
+	key   string
+	began phase            // of the key
+	saved [][]raw.SavedKey // since then
+}
+
+func (w *world) newCashier() *cashier {
+	return &cashier{w: w, rnd: rand.New(rand.NewPCG(w.script.Seed, 3000))}
+}
+
+func (c *cashier) takeKiosk(key string) {
+	c.key = key
+	c.began = c.w.phase()
+	c.saved = nil
+}
+
+// run works beside the workers, under all faults.
+func (c *cashier) run(ctx context.Context) {
+	for i, left := 0, 0; syncx.Sleep(ctx, c.w.script.WorkerPause); i++ {
+		if left == 0 {
+			c.takeKiosk(fmt.Sprint("k", i))
+			left = kioskActions
+		}
+		left--
+		running := c.w.running()
+		if len(running) == 0 {
+			continue
+		}
+		ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
+		n := pick(c.rnd, running...).node
+		switch k := c.rnd.IntN(10); {
+		case k == 0 && len(c.saved) < 2:
+			if keys, err := c.save(ctx, n, kiosks.Name()); err == nil {
+				c.saved = append(c.saved, keys)
+			}
+		case k <= 2 && len(c.saved) > 0:
+			if c.restoreSome(ctx, n) != nil { // it may take effect at any time, so the kiosk is given up
+				left = 0
+			}
+		default:
+			_ = c.sell(ctx, n, c.rnd.IntN(kioskOrders)) // the workers check which calls may fail
+		}
+		done()
+	}
+}
+
+// sell makes or repeats a call, and compares its answer with the state.
+func (c *cashier) sell(ctx context.Context, n *chainmail.Node, order int) error {
+	got, err := sellOrder.Ask(ctx, n, c.key, order, rpc.WithIdempotencyKey(fmt.Sprint(order)))
+	if err != nil {
+		return err
+	}
+	state, err := readKiosk.Ask(ctx, n, c.key, actor.None{})
+	if err == nil && !slices.Equal(state.Receipts[order], []int{got.Number}) && !c.w.lostSince(c.began) {
+		c.w.found.add("restored", "order %d of kiosk/%s has the receipt %d, and the kiosk has %v",
+			order, c.key, got.Number, state.Receipts[order])
+	}
+	return err
+}
+
+// save reads a snapshot of some types, or of all.
+func (c *cashier) save(ctx context.Context, n *chainmail.Node, types ...string) (keys []raw.SavedKey, err error) {
+	self := internalmember.Of(n)
+	q := raw.SnapshotQuery{Types: types}
+	if q.Snapshot, err = self.BeginSnapshot(ctx); err != nil {
+		return nil, err
+	}
+	for page := (raw.SnapshotPage{More: true}); page.More && err == nil; q.From = page.Next {
+		page, err = self.ReadSnapshot(ctx, q)
+		keys = append(keys, page.Keys...)
+	}
+	return keys, errors.Join(err, self.EndSnapshot(ctx, q.Snapshot))
+}
+
+// restoreSome restores the kiosk or its whole type. Sometimes it deletes the kiosk first.
+func (c *cashier) restoreSome(ctx context.Context, n *chainmail.Node) error {
+	key, keys := protocol.Key{Type: kiosks.Name(), Name: c.key}, slices.Clone(pick(c.rnd, c.saved...))
+	if c.rnd.IntN(4) > 0 {
+		keys = slices.DeleteFunc(keys, func(k raw.SavedKey) bool { return protocol.Key{Type: k.Type, Name: k.Key}.Actor() != key })
+	}
+	isSaved := slices.ContainsFunc(keys, func(k raw.SavedKey) bool { return k.Type == key.Type && k.Key == key.Name })
+	if isSaved && c.rnd.IntN(3) == 0 {
+		q := protocol.Request{Key: key, Method: protocol.DeleteMethod}
+		if _, err := calls.Of(n).Do(ctx, calls.Call{Request: q, Idempotent: true}); err != nil {
+			return err
+		}
+	}
+	overwrite := c.rnd.IntN(3) > 0
+	for _, k := range slices.Backward(keys) { // records follow their actors, and must be restored first
+		if _, err := internalmember.Of(n).Restore(ctx, k.Type, k.Key, k.Pages, overwrite); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreEverything takes the whole cluster back to a snapshot. The models of the callers and workers cannot
+// follow that, so it comes last.
+func (c *cashier) restoreEverything() {
+	if c.w.script.Workers == 0 {
+		return
+	}
+	c.takeKiosk("last")
+	n := pick(c.rnd, c.w.running()...).node
+	do := func(what string, try func(context.Context) error) bool { return c.w.retry(what, healTimeout, try) }
+	sellUpTo := func(orders int) {
+		for order := range orders {
+			do("sell", func(ctx context.Context) error { return c.sell(ctx, n, order) })
+		}
+	}
+	sellUpTo(c.rnd.IntN(kioskOrders) + 1)
+	var keys []raw.SavedKey
+	do("save everything", func(ctx context.Context) (err error) {
+		keys, err = c.save(ctx, n)
+		return err
+	})
+	sellUpTo(kioskOrders)
+	do("pause delivery", n.Admin().Messages().Pause)
+	for _, k := range slices.Backward(keys) {
+		restore := func(ctx context.Context) error {
+			_, err := internalmember.Of(n).Restore(ctx, k.Type, k.Key, k.Pages, true)
+			return err
+		}
+		if !do("restore everything", restore) {
+			return
+		}
+	}
+	do("resume delivery", n.Admin().Messages().Resume)
+	sellUpTo(kioskOrders)
+}
