@@ -51,6 +51,7 @@
 //	workflows.go     a workflow in two programs
 //	indexes.go       indexes, a change feed and a watcher of all keys
 //	releases.go      programs that differ in their schema, indexes and messages
+//	fields.go        messages that set fields which some programs lack
 //
 // The same seed always leads to the same script. But the order in which goroutines run is not
 // fixed, so a rare failure may need several runs of its seed.
