@@ -291,3 +291,16 @@ func TestFormerProgramNeverReadsAConvertedValue(t *testing.T) {
 		})
 	}
 }
+
+func TestWithdrawnMigrateKeepsNoProgramFromReading(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := newUserRollout(t)
+		old := r.next
+		r.deploy(usersWith(withMigrate(func(u *user) error { u.Age *= 12; return nil }), "mail"), 0)
+		r.deploy(usersWith(withMigrate(func(*user) error { return nil }), "mail"), 0, 1, 2)
+		setUser(t, r, "ada", user{Mail: "TAKEN", Age: 3}, nil)
+		if e, err := old.byMail.Get(t.Context(), r, "TAKEN"); err != nil || e.State.Age != 3 {
+			t.Errorf("got %+v and %v, want the age 3", e.State, err)
+		}
+	})
+}

@@ -232,6 +232,7 @@ func (p *draft) finishRollouts() {
 		}
 	}
 	p.repeatRebuilds()
+	p.pruneConversions()
 }
 
 // neededProgram returns a member whose definition of a type the cluster must adopt, so that some replica

@@ -60,6 +60,22 @@ func (p *draft) addConversion(c Conversion) bool {
 	return true
 }
 
+// pruneConversions forgets what the Migrate of a canary changes, once no process of that version is left.
+// It has converted no state, and the next program with its version may have another Migrate.
+func (p *draft) pruneConversions() {
+	isWithdrawn := func(c Conversion) bool {
+		return c.To > p.Schemas[c.Type] && !slices.ContainsFunc(p.Members, func(m Member) bool {
+			t, _ := p.definition(m, c.Type)
+			before, _ := p.old.Member(m.ID)
+			return t.Schema == c.To && m.Start == before.Start
+		})
+	}
+	if slices.ContainsFunc(p.Conversions, isWithdrawn) {
+		// Unlike DeleteFunc alone, this leaves nil if nothing remains, as a snapshot does.
+		p.Conversions = slices.Concat(slices.DeleteFunc(slices.Clone(p.Conversions), isWithdrawn))
+	}
+}
+
 // CanRead reports whether a program with the schema version own and the given fields can read a state of
 // the later version stored. That version must have all those fields, with their kinds and their meaning.
 func CanRead(p *Placement, typ string, own, stored int, fields []Field) bool {

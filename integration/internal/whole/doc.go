@@ -29,6 +29,7 @@
 //	stores.go        steps with missing, cloned and lost stores
 //	maintenance.go   steps with rollouts, lost stores, and a second cluster at a member's address
 //	rollouts.go      rolling updates with stalls and rollbacks, under sign-ups and lookups
+//	rebuilds.go      those that change the values of indexes
 //
 // The callers:
 //

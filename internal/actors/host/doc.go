@@ -31,6 +31,7 @@
 //	header.go, names.go                       the bounds of a List or Blob; the sorted names of entries
 //	migrate.go, migrateidle.go                schema versions; the conversion of idle keys
 //	index.go, indexbuild.go                   secondary indexes in each write, and for existing keys
+//	trial.go, meaning.go                      tries both on stored states; the fields that Migrate changes
 //	unique.go, find.go                        the claims of unique values; queries
 //
 // These schedule work for it:
