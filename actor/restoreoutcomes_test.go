@@ -164,8 +164,8 @@ func TestRepeatGetsNoOutcomeDuringRestore(t *testing.T) {
 	})
 }
 
-// A snapshot reads a busy actor later than its first records. With large answers, the actor is out of room,
-// and saves no pre-image first.
+// A snapshot of a busy actor has the outcomes of all its effects, and no others. With large answers, the actor
+// is out of room, and does not wait for its pre-image.
 func TestSnapshotHasOutcomesThatMoveMeanwhile(t *testing.T) {
 	for _, size := range []int{dedup.MaxKeptOutcomeBytes, dedup.MaxOutcomeBytes} {
 		typ := actor.NewType("busy", actor.Options[steps]{})

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
@@ -15,6 +17,7 @@ import (
 	"chainmail/internal/test/testenv"
 	"chainmail/internal/upgrade"
 	"chainmail/rpc"
+	"chainmail/workflow"
 )
 
 // manyCalls is more than the outcomes that an actor can keep.
@@ -91,5 +94,36 @@ func TestSnapshotWithoutItsRecordsIsNoSuccess(t *testing.T) {
 		s.expect("kv get k", exitOK, "value")
 		time.Sleep(time.Minute)
 		s.expect("snapshot verify "+file, exitOK)
+	})
+}
+
+// A restored run repeats a step with the same StepID. The restore has undone that step's call, so it runs again.
+func TestRestoredRunRepeatsItsUndoneCall(t *testing.T) {
+	var s *scene
+	add := func(ctx workflow.Context, key string, amount int64) error {
+		_, err := workflow.Step(ctx, key, func(ctx context.Context) (int64, error) {
+			return s.Any().Counter().Add(ctx, key, amount, rpc.WithIdempotencyKey(workflow.StepID(ctx)))
+		})
+		return err
+	}
+	transfer := workflow.New("transfer", func(ctx workflow.Context, amount int64) (int64, error) {
+		err := add(ctx, "from", -amount)
+		workflow.Sleep(ctx, "wait", 2*time.Second)
+		return amount, errors.Join(err, add(ctx, "to", amount))
+	}, workflow.Options{})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s = &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{transfer}})}
+		s.expect("counter add to 100", exitOK)
+		if err := transfer.Start(t.Context(), s, "run", 23); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		file := filepath.Join(t.TempDir(), "snapshot")
+		s.expect("snapshot save "+file, exitOK)
+		time.Sleep(2 * time.Second)
+		s.expect("counter get to", exitOK, "123")
+		s.expect("snapshot restore --overwrite --yes "+file, exitOK, "2 keys restored")
+		time.Sleep(time.Minute)
+		s.expect("counter get to", exitOK, "123")
 	})
 }

@@ -67,3 +67,20 @@ func TestActorKeepsOutcomeThatWasSavedBeforeARestore(t *testing.T) {
 		t.Errorf("got %+v, want no change", x.Changes)
 	}
 }
+
+// An actor that is out of room does not wait for its pre-image. The running snapshots must learn of that.
+func TestRemovalWithoutPreImageIsMarked(t *testing.T) {
+	open := branch{id: "id", lifetime: firstOutcome[:lifetimeBytes]}.change()
+	outcome := protocol.Page{Name: protocol.OutcomePrefix + "x", Data: firstOutcome}
+	e := actorWith(protocol.NewPages([]protocol.Page{{Name: open.Name, Data: open.Data}, outcome}))
+	e.Version = 7
+	e.Delivery.Snapshots = []uint64{7}
+	saved := Moving{Page: outcome.Name, Outcome: firstOutcome, Branch: "id"}.Saved(7)
+	for size, want := range map[int32]bool{MaxOutcomeBytes - 1: false, MaxOutcomeBytes: true} {
+		e.Size.Outcomes = size
+		pages := map[string][]byte{open.Name: MoveOutcomes(e, []Moving{saved}, 1).Changes[1].Data}
+		if got, later := LacksPreImage(pages, 7), LacksPreImage(pages, 8); got != want || later {
+			t.Errorf("%d bytes: got %t, and %t for a later snapshot, want %t and false", size, got, later, want)
+		}
+	}
+}
