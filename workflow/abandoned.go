@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"chainmail/engine/protocol"
 	"chainmail/internal/syncx"
 	"chainmail/internal/upgrade"
 )
@@ -33,7 +34,10 @@ func (s *state) isUndoable() bool {
 
 // willCompensate reports whether the run is stopping, and it or a parent then runs compensations.
 func (s *state) willCompensate() bool {
-	isFailing := s.isCanceled() || s.Run.HasOutcome && s.Result.Code != 0
+	isFailing := s.isCanceled()
+	if s.Run.HasOutcome { // a canceled run may still have succeeded
+		isFailing = s.Result.Code != 0
+	}
 	return isFailing && s.Compensations.Len() > 0 || s.Run.ParentCompensates
 }
 
@@ -47,6 +51,11 @@ func (s *state) precedesCompensation(name string) bool {
 // undo it, and its success may still let the run succeed.
 func (s *state) needsOutcome(name string) bool {
 	return s.isCanceled() && !s.Steps.Has(undoPrefix+name) && s.precedesCompensation(name)
+}
+
+// isInDoubt reports whether s waits for a retry, and one of its attempts has timed out or was lost.
+func (s *step) isInDoubt() bool {
+	return s.Kind == KindStep && s.Status == Waiting && s.Result.Code == protocol.AppUnknown
 }
 
 // awaitsAbandoned reports whether only abandoned attempts keep the run from compensating or ending.

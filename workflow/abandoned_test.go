@@ -2,13 +2,20 @@ package workflow_test
 
 import (
 	"context"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+	"chainmail/internal/machine"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/workflow"
@@ -231,4 +238,88 @@ func TestCancelLearnsTheOutcomeOfARunningStep(t *testing.T) {
 			}, w)
 		})
 	}
+}
+
+// The first attempt has shipped, but the run is canceled while it waits to begin the second one.
+func TestCancelLearnsTheOutcomeOfAnAbandonedAttempt(t *testing.T) {
+	trucks := workflow.NewLimit("trucks", 1)
+	timesOut := workflow.Retry{Timeout: time.Second, FirstPause: time.Hour, MaxPause: time.Hour}
+	cancel := func(t *testing.T, c cluster, w *flow) {
+		awaitWait(t, c, w, "1", "Timeout")
+		must(0, w.Cancel(t.Context(), c, "1"))
+	}
+	for name, x := range map[string]struct {
+		step      []workflow.StepOption
+		deadline  time.Duration
+		interrupt func(t *testing.T, c cluster, w *flow)
+	}{
+		"timeout":              {[]workflow.StepOption{timesOut}, 0, cancel},
+		"timeout with a limit": {[]workflow.StepOption{timesOut, trucks}, 0, cancel},
+		"deadline in an outage": {nil, time.Minute, func(_ *testing.T, c cluster, _ *flow) {
+			c.Kill(0)
+			time.Sleep(2 * time.Minute)
+			c.Restart(0)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var release chan struct{}
+			var hasBegun atomic.Bool
+			o := options
+			o.Timeout = x.deadline
+			w := workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
+				must(visit(ctx, "pay", undoVisit.With("refund")))
+				return workflow.Step(ctx, "ship", hang(&release, &hasBegun), x.step...)
+			}, o)
+			run(t, chainmailtest.Options{Members: 1, Durable: x.deadline != 0}, func(t *testing.T, c cluster, world *world) {
+				release = make(chan struct{})
+				defer close(release) // a run that succeeds does not wait for that
+				startOrder(t, c, w, &hasBegun)
+				x.interrupt(t, c, w)
+				result(t, c, w, "1")
+				wantStatus(t, c, w, "1", workflow.Succeeded, "")
+				want(t, "steps", world.String(), "pay")
+			}, w, trucks)
+		})
+	}
+}
+
+// Members of 0.1.0 may run these keys, so their pages must have nothing new.
+func TestCancelWaitsAtClusterVersion1(t *testing.T) {
+	var release chan struct{}
+	var hasBegun atomic.Bool
+	payment := workflow.New("payment", func(ctx workflow.Context, _ string) (string, error) {
+		// This abandons an attempt, which cluster version 2 would store.
+		workflow.Step(ctx, "check", func(ctx context.Context) (string, error) {
+			<-ctx.Done()
+			return "", ctx.Err()
+		}, workflow.Retry{Timeout: time.Second, MaxAttempts: 1})
+		must(workflow.Step(ctx, "charge", hang(&release, &hasBegun), undoVisit.With("refund")))
+		return workflow.Await(ctx, "wait", approved, 0)
+	}, options)
+	w := workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
+		must(visit(ctx, "hold", undoVisit.With("release")))
+		return workflow.Child(ctx, "pay", payment, "1", "", undoVisit.With("void"))
+	}, options)
+	sinceVersion2 := regexp.MustCompile(`Abandoned|Member|ParentCompensates|\d\^/pay`)
+	version1 := chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) {
+		machine.Of(c).Supports = admin.Versions{Oldest: 1, Newest: 1}
+	}}
+	run(t, version1, func(t *testing.T, c cluster, world *world) {
+		release = make(chan struct{})
+		want(t, "cluster version", coordinator.Of(c.Node(0)).Placement().Cluster(), 1)
+		startOrder(t, c, w, &hasBegun)
+		must(0, w.Cancel(t.Context(), c, "1"))
+		time.Sleep(70 * time.Second)
+		for _, typ := range []string{"order", "payment"} {
+			list := must(member.Of(c.Node(0)).List(t.Context(), raw.ListQuery{Type: typ, Limit: 1, Backup: true}))
+			for name, data := range list.Items[0].Pages {
+				if found := sinceVersion2.FindString(name + string(data)); found != "" {
+					t.Errorf("got %q in the page %q of %s, want only what cluster version 1 has", found, name, typ)
+				}
+			}
+		}
+		close(release)
+		result(t, c, w, "1")
+		want(t, "steps", world.String(), "hold charge refund release")
+	}, w, payment)
 }

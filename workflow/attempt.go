@@ -27,7 +27,7 @@ type attempt struct {
 
 	// These are set once it has returned or timed out.
 	result      result
-	isAbandoned bool // the function had not returned
+	hasTimedOut bool // the function may still be running
 }
 
 func stepID(h *host.Turn, nonce uint64, name string) string {
@@ -63,8 +63,8 @@ func (a *attempt) run(ctx context.Context, h *host.Turn) result {
 		if a.isAwaited.Load() {
 			return <-returned
 		}
-		a.isAbandoned = true
 	}
+	a.hasTimedOut = true
 	return failure(h.Type(), fmt.Errorf("attempt %d has not returned within its Timeout of %s: %w",
 		a.count, a.retry.Timeout, context.DeadlineExceeded))
 }
@@ -97,13 +97,13 @@ func (s *state) stepOf(a *attempt) (step, bool) {
 // returns nil if the step is running, or has to wait for its backoff or for a slot of its Limit.
 func (t *turn) beginAttempt(r *request, s step) (*attempt, *fault) {
 	switch {
-	case t.repeats[r.name]:
-		delete(t.repeats, r.name)
-		s.Due = t.remind(stepReminder+r.name, outcomeTimeout)
-	case s.Status != Waiting || s.Due != 0:
+	case !t.repeats[r.name] && (s.Status != Waiting || s.Due != 0):
 		return nil, nil
 	case r.limit != nil && !s.HasSlot:
 		return nil, t.requestSlot(r.name, s, r.limit)
+	case t.repeats[r.name]:
+		delete(t.repeats, r.name)
+		s.Due = t.remind(stepReminder+r.name, outcomeTimeout)
 	}
 	s.Status = Running
 	s.Attempts++
@@ -127,7 +127,7 @@ func (t *turn) beginAttempt(r *request, s step) (*attempt, *fault) {
 // endAttempt records the result of an attempt. It returns a fault if the run must be paused.
 func (t *turn) endAttempt(a *attempt) *fault {
 	s, isCurrent := t.stepOf(a)
-	if isCurrent && a.isAbandoned {
+	if isCurrent && a.hasTimedOut {
 		t.noteAbandoned(a.name)
 	}
 	switch {
@@ -159,6 +159,9 @@ func (t *turn) endAttempt(a *attempt) *fault {
 		return faultf("%s", a.result.Error)
 	case a.result.Code < protocol.AppListed && mayRetry:
 		// An error in Options.Errors is an answer, so it is not retried.
+		if a.hasTimedOut {
+			s.Result.Code = protocol.AppUnknown // see isInDoubt
+		}
 		t.retryLater(a.name, s, a.result, a.retry.pause(s.Failures))
 		t.host.Count(eventStepRetried)
 	default:
@@ -172,6 +175,9 @@ func (t *turn) endAttempt(a *attempt) *fault {
 func (t *turn) retryLater(name string, s step, r result, backoff time.Duration) {
 	t.releaseSlot(&s)
 	s.Status = Waiting
+	if s.isInDoubt() { // an error does not tell what an earlier attempt has done
+		r.Code = protocol.AppUnknown
+	}
 	s.Result = t.fit(&s, r)
 	s.Due = t.remind(stepReminder+name, backoff)
 	t.putStep(name, s)
@@ -188,6 +194,7 @@ func (t *turn) onAttemptLost(name string, s step) {
 			t.releaseSlot(&s)
 		}
 		s.Status = Waiting
+		s.Result.Code = protocol.AppUnknown // see isInDoubt
 		t.putStep(name, s)
 	case t.needsOutcome(name) && !t.Run.HasOutcome:
 		// Only another attempt with the same StepID can tell whether the step has taken effect. It

@@ -156,6 +156,10 @@ func (x *execution) advance(t *turn, next *round) {
 		}
 	}
 	t.updateAbandoned(x.reports)
+	// After an outage, a step would otherwise begin before the overdue reminder fires.
+	if t.Origin.Deadline != 0 && t.now >= t.Origin.Deadline && !t.isEnding() {
+		t.cancel(codeDeadline)
+	}
 	// The counts may match by chance if a commit with an unknown outcome has begun a compensation.
 	if t.Run.RunningSteps > len(x.running) || t.Run.HasOutcome && t.Run.RunningSteps == 1 {
 		for name, s := range t.openSteps {
@@ -164,10 +168,6 @@ func (x *execution) advance(t *turn, next *round) {
 				t.onAttemptLost(name, s)
 			}
 		}
-	}
-	// After an outage, a step would otherwise begin before the overdue reminder fires.
-	if t.Origin.Deadline != 0 && t.now >= t.Origin.Deadline && !t.isEnding() {
-		t.cancel(codeDeadline)
 	}
 	// After an abort, a branch may still be running and using the fields of the replay.
 	if x.replay.isCurrent(t) && x.replay.ctx.Err() == nil {

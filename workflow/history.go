@@ -132,6 +132,9 @@ func (t *turn) interruptSteps(match func(name string) bool) {
 		}
 		wasCanceled := s.IsCanceled
 		s.IsCanceled = true
+		if s.isInDoubt() && t.needsOutcome(name) && !t.Run.HasOutcome {
+			s.Status = Running // without an attempt, so onAttemptLost repeats it
+		}
 		if s.isMessage() {
 			tags[s.Tag] = true
 		}
@@ -259,7 +262,7 @@ func (t *turn) onReply(body []byte) error {
 		r.Value = string(body)
 	}
 	switch {
-	case s.Kind == KindStep: // its Limit has refused the request for a slot
+	case s.Kind == KindStep && !s.IsCanceled: // its Limit has refused the request for a slot
 		t.retryLater(name, s, r, limitRetry.pause(1))
 	case r.Code == host.CodeUnlisted && !s.IsCanceled && !isCompensation(name):
 		// The call has had no effect, so the corrected program can make it again.

@@ -310,7 +310,7 @@ func (w *Workflow[In, Out]) Result(ctx context.Context, a actor.Asker, id string
 //
 // Compensations wait until all attempts have returned; without any, the run waits for a minute. If
 // they may follow, the run also learns the outcome of a running Step that has none: its context is
-// canceled only after two minutes, and its attempt is repeated after a crash or a move.
+// canceled only after two minutes, and it gets another attempt if one was lost or has timed out.
 //
 // Cancel comes too late if a Pivot has begun, or if the function has returned. It also does if all
 // open steps still succeed, and the function then succeeds without another step, which that of a

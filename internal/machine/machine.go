@@ -8,6 +8,8 @@ import (
 	"context"
 	"net"
 	"time"
+
+	"chainmail/admin"
 )
 
 // Machine holds the replacements for one member. Its zero value is the real machine.
@@ -20,6 +22,9 @@ type Machine struct {
 	// RaftCommitTimeout is coordinator.Raft.CommitTimeout. Tests in virtual time raise it, because
 	// fewer messages are faster to simulate.
 	RaftCommitTimeout time.Duration
+	// Supports has the cluster versions that the member claims to support. Tests lower it to keep a
+	// new cluster at an earlier version. Default: upgrade.Supported.
+	Supports admin.Versions
 }
 
 // Handle holds a Machine. A public struct embeds it under an unexported alias.
