@@ -69,7 +69,8 @@ func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Contex
 //
 // If the handler changes a container, or a field without pointers, the change is undone and the
 // query fails. Any other change of a persisted field, such as sorting a slice, is undone before the
-// next call. Timers, reminders, Delete and Stop are not allowed in queries: see After and Turn.
+// next call. If a field with the tag `page:"-"` could point into the state, that reloads the whole
+// state. Timers, reminders, Delete and Stop are not allowed in queries: see After and Turn.
 //
 // A query may run more than once for one call, and so may each Tell in it.
 func Query[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error),

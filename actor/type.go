@@ -63,7 +63,7 @@ type Options[S any] struct {
 	// OnActivate is called before the first message of an activation. Its changes are committed
 	// with that message, provided that the key then exists. If it returns an error, or takes another
 	// key's unique value, the message fails, and the next message tries again. OnActivate is also called whenever
-	// the state is reloaded: after Turn.Delete, and after a write that was rejected as too large.
+	// the state is reloaded: after Turn.Delete, after a write that was rejected as too large, and as Query says.
 	OnActivate func(ctx context.Context, state *S) error
 	// OnDeactivate is called when an activation has ended. reason is a word for logs, such as
 	// "moved", "fenced" (another member took over), "idle", "evicted" (from the cache), "stopped" (by

@@ -65,6 +65,17 @@ func (p *Page) Encode(ptr any) ([]byte, error) {
 	return join(p.header(e.annotation), e.value), nil
 }
 
+// Stores reports whether page is decoded as a new page for the addressable v would be. It is for a value
+// whose fingerprint has changed. The methods of a type may fill a cache in it, or encode it in any order.
+func (p *Page) Stores(page []byte, v reflect.Value) bool {
+	again, err := p.Encode(v.Addr().Interface())
+	if err != nil || bytes.Equal(again, page) {
+		return err == nil
+	}
+	old, now := reflect.New(p.layout.t).Interface(), reflect.New(p.layout.t).Interface()
+	return p.Decode(page, old) == nil && p.Decode(again, now) == nil && reflect.DeepEqual(old, now)
+}
+
 // encoded is a value in the parts of its page.
 type encoded struct {
 	value             []byte

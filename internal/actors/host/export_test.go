@@ -27,7 +27,10 @@ func (d *Type) Activate(kept protocol.Pages, cluster int) (*State, []protocol.Ch
 	return s, changes, s.activate(cluster, changes)
 }
 
-func (s *state) Resume(cluster int) error { return s.resume(cluster) }
+func (s *state) Resume(cluster int) error {
+	_, err := s.resume(cluster)
+	return err
+}
 
 func (s *state) TakeInto(out []protocol.Change) ([]protocol.Change, error) { return s.takeChanges(out) }
 

@@ -233,12 +233,13 @@ func (d *Type) isWrite(method string) bool {
 // ensureLoaded loads the state if it is not loaded, which includes running Migrate and OnActivate. It
 // returns the changes that those two made.
 func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *protocol.Execute) ([]protocol.Change, error) {
-	switch i.loadState {
-	case loaded:
+	if i.loadState == loaded { // otherwise e.State lacks the changes of OnActivate, which queries must see
 		i.st.rebase(e.State)
-		return nil, i.resume(e)
-	case loadedUncommitted: // e.State lacks the changes of OnActivate, which queries must see
-		return nil, i.resume(e)
+	}
+	if i.loadState != notLoaded {
+		if err := i.resume(e); err != nil || i.loadState != notLoaded {
+			return nil, err
+		}
 	}
 	st, out, err := i.load(e)
 	if err != nil {
@@ -521,7 +522,7 @@ func (i *instance) end(reason string) {
 		return
 	}
 	err := i.protected("OnDeactivate", func() error {
-		if err := i.st.restoreScanned(); err != nil {
+		if _, err := i.st.restoreScanned(); err != nil {
 			return err
 		}
 		i.d.OnDeactivate(&i.ctx, i.st.ptr.Interface(), reason)

@@ -101,33 +101,42 @@ func (s *state) withoutAnnotation(i int, name string, data []byte) []byte {
 	return f.page.WithoutAnnotation(data)
 }
 
-// resume prepares the loaded state for a call.
+// resume prepares the loaded state for a call. It discards a state that must be loaded again.
 func (i *instance) resume(e *protocol.Execute) error {
-	err := i.protected("load", func() error { return i.st.resume(e.Cluster) })
-	if err != nil {
-		i.Discard() // the next message loads the state again
+	var isCacheStale bool
+	err := i.protected("load", func() (err error) {
+		isCacheStale, err = i.st.resume(e.Cluster)
+		return err
+	})
+	// Writes through a stale cache would be lost, and only the application can build it again.
+	if err != nil || isCacheStale {
+		i.Discard()
 	}
 	return err
 }
 
-func (s *state) resume(cluster int) error {
+func (s *state) resume(cluster int) (isCacheStale bool, _ error) {
 	s.omitsAnnotations = cluster < upgrade.Annotations
 	return s.restoreScanned()
 }
 
-// restoreScanned decodes the scanned fields that have changed since their pages were written or read.
-func (s *state) restoreScanned() error {
+// restoreScanned decodes the scanned fields that have changed since their pages were written or read. It
+// reports whether a field that is not stored may still point into their old values.
+func (s *state) restoreScanned() (isCacheStale bool, _ error) {
 	for i := range s.d.plan {
 		f := &s.d.plan[i]
 		if !f.isScanned() || s.isStored(i, f.page.Fingerprint(s.value(f), nil)) {
 			continue
 		}
-		if err := s.decodeField(*f); err != nil {
-			return err
+		if page, ok := s.page(f.name); !f.hasCache || !ok || !f.page.Stores(page, s.value(f)) {
+			if err := s.decodeField(*f); err != nil {
+				return false, err
+			}
+			isCacheStale = f.hasCache
 		}
 		s.setFingerprint(i, f.page.Fingerprint(s.value(f), nil))
 	}
-	return nil
+	return isCacheStale, nil
 }
 
 // unshareFields gives each pointer, slice and map in the state memory of its own. It appends the

@@ -483,7 +483,8 @@ func (s *state) undo() error {
 			v.Set(s.last.FieldByIndex(f.index))
 		}
 	}
-	return s.restoreScanned()
+	_, err := s.restoreScanned()
+	return err
 }
 
 // freeze starts to detect writes to Map, List and Blob fields, for a query, which must not change
