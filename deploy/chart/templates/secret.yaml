@@ -18,8 +18,12 @@
   {{- end }}
 {{- end }}
 {{- $operator := printf "operate sha256:%s" (b64dec $data.token | sha256sum) }}
-{{- $scraper := printf "metrics sha256:%s" (get $data "read-token" | b64dec | sha256sum) }}
-{{- $_ := set $data "tokens" (concat (list $operator $scraper) .Values.grants | join "\n" | b64enc) }}
+{{- $scraper := printf "sha256:%s" (get $data "read-token" | b64dec | sha256sum) }}
+{{- /* Pods of 0.1.0 mount the key "tokens", and would not start again with the right metrics in it. */}}
+{{- $oldRight := ternary "read" "metrics" (get $data "tokens" | b64dec | contains (printf "read %s" $scraper)) }}
+{{- range $key, $right := dict "tokens" $oldRight "tokens-2" "metrics" }}
+  {{- $_ := set $data $key (concat (list $operator (printf "%s %s" $right $scraper)) $.Values.grants | join "\n" | b64enc) }}
+{{- end }}
 apiVersion: v1
 kind: Secret
 metadata:

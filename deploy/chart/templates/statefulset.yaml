@@ -128,7 +128,7 @@ spec:
         - name: acl
           secret:
             secretName: {{ include "chainmail.secretName" . | quote }}
-            items: [{key: tokens, path: tokens}]
+            items: [{key: {{ if .Values.existingSecret }}tokens{{ else }}tokens-2{{ end }}, path: tokens}]
         - name: ca-key
           secret:
             secretName: {{ include "chainmail.secretName" . | quote }}
