@@ -273,7 +273,7 @@ type listAttempt struct {
 	types      []string
 	wait       time.Duration // timeout of each request
 	answers    map[string]*copyList
-	now        due.Wall          // on the fastest clock of the members that have answered
+	now        due.Wall          // the latest cluster time among the members that have answered
 	why        map[string]string // by member ID: why it has no entry in answers
 }
 

@@ -81,7 +81,7 @@ type Config struct {
 	Outcomes     *budget.Account // for outcomes that were read from their records; nil: no limit
 }
 
-// Clock is the engine's clock.
+// Clock has the cluster time. member.Clock implements it.
 type Clock interface {
 	Wall() uint64 // Unix time in nanoseconds
 }
@@ -138,7 +138,7 @@ func (h *Host) Types() []*Type { return h.cfg.Types }
 // Stats returns the counters of what this member's actors have done, such as panics and expiries.
 func (h *Host) Stats() *Stats { return &h.stats }
 
-// Now returns the time on the member's clock.
+// Now returns the cluster time.
 func (h *Host) Now() due.Wall {
 	if h.cfg.Clock == nil {
 		return due.WallOf(time.Now())
