@@ -118,7 +118,7 @@ func (r restored) incomplete(o api.RestoreOptions) error {
 // restoreSnapshot restores the keys that the arguments FILE [TYPE [KEY]] select.
 func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string, o api.RestoreOptions) (restored, error) {
 	began := time.Now()
-	p, err := c.placement(ctx, cl)
+	p, err := c.currentPlacement(ctx, cl)
 	if err != nil {
 		return restored{}, err
 	}

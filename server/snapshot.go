@@ -198,14 +198,14 @@ var errFinalized = errors.New("an upgrade was finalized during the save")
 // currentPlacement lets the member catch up with the leader first. One that has just started or is
 // partitioned may not know all actor types, or the cluster version. A missing leader is not an
 // error, because neither can change without one.
-func (s *saver) currentPlacement(ctx context.Context) (membership.Placement, error) {
-	first, done := context.WithTimeout(ctx, s.timeout)
+func (c *cli) currentPlacement(ctx context.Context, cl *api.Client) (membership.Placement, error) {
+	first, done := context.WithTimeout(ctx, c.timeout)
 	defer done()
-	_, err := api.GetCurrentStatus.Call(first, s.client, nil)
+	_, err := api.GetCurrentStatus.Call(first, cl, nil)
 	if why, ok := errors.AsType[*api.Problem](err); err != nil && (!ok || exitCodeOf(why) != exitNoLeader) {
 		return membership.Placement{}, err
 	}
-	return s.placement(ctx, s.client)
+	return c.placement(ctx, cl)
 }
 
 // uncoordinatedSuffix ends the name of a snapshot that is saved without a leader. That may rescue the keys of a
@@ -240,7 +240,7 @@ func (s *saver) save(ctx context.Context, path string, head snapshot.Head) error
 
 // describeCluster adds to head the cluster, and the types to save.
 func (s *saver) describeCluster(ctx context.Context, head *snapshot.Head) error {
-	p, err := s.currentPlacement(ctx)
+	p, err := s.currentPlacement(ctx, s.client)
 	if err != nil {
 		return err
 	}
@@ -280,7 +280,7 @@ func (s *saver) write(ctx context.Context, f io.Writer, head snapshot.Head) erro
 		return err
 	}
 	// The member that has sent the last pages may have lagged behind their owners.
-	p, err := s.currentPlacement(ctx)
+	p, err := s.currentPlacement(ctx, s.client)
 	if err == nil && p.Cluster() > head.ClusterVersion {
 		return errFinalized
 	}

@@ -99,7 +99,7 @@ func (a *authorizer) checkUser(r *http.Request, to route) error {
 	}
 	if err := a.opt.CheckUser(r); err != nil {
 		p := problem("forbidden", "%s: member %s: %v", requestLine(r), a.node.ID(), err)
-		p.Hint = "call as the member's user or with sudo, or set acl.token_file and use a token; see: cluster token --help"
+		p.Hint = "call as the member's user or with sudo, or set acl.token_file and use a token; see: cluster help token"
 		return p
 	}
 	return nil

@@ -130,9 +130,23 @@ func CheckRestore(want, have int) error {
 	return p
 }
 
+// checkPageVersion is CheckRestore for this cluster.
+func (h *actorHandlers) checkPageVersion(ctx context.Context, want int) error {
+	log := coordinator.Of(h.node)
+	if want <= log.Placement().Cluster() {
+		return nil
+	}
+	// A member that has just started has not applied its Raft log yet.
+	p, err := log.LeaderPlacement(ctx)
+	if err != nil {
+		return problem("unavailable", "member %s cannot learn the cluster version: %v", h.node.ID(), err)
+	}
+	return CheckRestore(want, p.Cluster())
+}
+
 // restore writes a batch of keys from a snapshot. It is safe to repeat.
 func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreRequest) (Restored, error) {
-	if err := CheckRestore(q.ClusterVersion.number(), coordinator.Of(h.node).Placement().Cluster()); err != nil {
+	if err := h.checkPageVersion(ctx, q.ClusterVersion.number()); err != nil {
 		return Restored{}, err
 	}
 	var call calls.Call

@@ -13,12 +13,9 @@ import "chainmail/admin"
 // Each change of what members store or send needs a version here. docs/internals/formats.md has the steps.
 var Features = []string{
 	1: "the features of the first release",
-	2: "restores of snapshots from store format 7",
+	2: "rebuilds of changed indexes, states that keep zones and types, outcomes that stay with their effects, " +
+		"compensations that wait for all attempts, and restores from store format 7",
 }
-
-// ImportedOutcomes is the cluster version from which calls look for the outcomes that a restore has
-// imported from store format 7. An older member would run such a call again.
-const ImportedOutcomes = 2
 
 // oldest is the lowest cluster version that this binary supports. It never rises, because what a
 // release has stored must open in every later version.

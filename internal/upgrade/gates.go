@@ -1,0 +1,42 @@
+package upgrade
+
+// This file names the cluster version of each change of a format. Writers compare with these.
+
+// ImportedOutcomes is the cluster version from which calls look for the outcomes that a restore has
+// imported from store format 7. An older member would run such a call again.
+const ImportedOutcomes = 2
+
+// OutcomeBranches is the cluster version from which an actor moves outcomes to records on its own replicas,
+// and tells them from those that a restore has undone. An older member would not find these records.
+const OutcomeBranches = 2
+
+// KeptTokens is the cluster version from which a deleted key keeps its last fencing token.
+const KeptTokens = 2
+
+// SetFieldHashes is the cluster version from which an outcome has a hash of the set fields of its
+// message. An older member would take it for that of another program's type, and compare nothing.
+const SetFieldHashes = 2
+
+// Annotations is the cluster version from which a page may begin with what its codec would lose, such as
+// the zone of a time. An older member could not decode that page.
+const Annotations = 2
+
+// Trials is the cluster version from which members report what their programs make of the stored
+// states, and indexes are rebuilt. An older member would not know the marks of a numbered build.
+const Trials = 2
+
+// SharedClaims is the cluster version from which the claim of a unique value records that several keys
+// have the value. An older member would free the value when the first of them gives it up.
+const SharedClaims = 2
+
+// AbandonedAttempts is the cluster version from which a run of a workflow stores the members on
+// which its attempts may still run, and asks them before it compensates.
+const AbandonedAttempts = 2
+
+// OrderedPins is the cluster version from which Raft refuses a delayed report that a member has no
+// pinned keys. An older member would apply it.
+const OrderedPins = 2
+
+// ClusterTime is the cluster version whose binaries keep the cluster time, and answer the request
+// for it. Nothing is stored, so they ask each other before that version is final.
+const ClusterTime = 2
