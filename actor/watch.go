@@ -2,6 +2,7 @@ package actor
 
 import (
 	"context"
+	"errors"
 	"iter"
 
 	"chainmail/internal/actors/calls"
@@ -37,7 +38,11 @@ func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix string, opts ...
 // reader returns the function that decodes the states that are read through a.
 func (t *Type[S]) reader(a Asker) func(pages map[string][]byte) (*S, error) {
 	return func(pages map[string][]byte) (*S, error) {
-		s, err := t.d.Read(t.d.AsOwnVersion(calls.Of(a).Placement(), pages))
+		pages = t.d.AsOwnVersion(calls.Of(a).Placement(), pages)
+		s, err := t.d.Read(pages)
+		if err != nil && t.d.IsNewer(pages) {
+			return nil, &rpc.Error{Class: rpc.ErrUnavailable, Type: t.d.Name, Key: "*", Method: "read", Text: err.Error()}
+		}
 		state, _ := s.(*S)
 		return state, err
 	}
@@ -46,12 +51,10 @@ func (t *Type[S]) reader(a Asker) func(pages map[string][]byte) (*S, error) {
 // entry decodes one key of a listing or of an index query. The Entry has the key even if that fails.
 func (t *Type[S]) entry(a Asker, x raw.Item) (Entry[S], error) {
 	state, err := t.reader(a)(x.Pages)
-	if err != nil {
-		class := rpc.ErrFailed
-		if t.d.IsNewer(t.d.AsOwnVersion(calls.Of(a).Placement(), x.Pages)) {
-			class = rpc.ErrUnavailable
-		}
-		err = &rpc.Error{Class: class, Type: t.d.Name, Key: x.Key, Method: "read", Text: err.Error()}
+	if newer, ok := errors.AsType[*rpc.Error](err); ok && newer.Class == rpc.ErrUnavailable {
+		newer.Key = x.Key
+	} else if err != nil {
+		err = &rpc.Error{Class: rpc.ErrFailed, Type: t.d.Name, Key: x.Key, Method: "read", Text: err.Error()}
 	}
 	return Entry[S]{Key: x.Key, Stamp: x.Stamp, State: state}, err
 }

@@ -53,19 +53,21 @@ var rolloutPairs = map[string]func(*pair, string){
 		p.write(key, edit{Add: 1})
 		p.want("changes in the new schema", sums(), []int{201})
 		_, err := testenv.First(cardsV0.cards.Watch(p.ctx, p, key))
-		p.wantError("a watcher with the earlier program, whose fields are all kept", err, nil)
+		p.wantError("a watcher with the earlier program, whose sums have another unit", err, rpc.ErrUnavailable)
 	},
 	"index": func(p *pair, key string) {
 		p.write(key, edit{Add: 1, Mail: key})
 		p.next()
 		p.wantDuplicate("rival", edit{Mail: key})
-		earlier := *p
-		earlier.cardProgram = cardsV0
-		p.want("hits of the earlier program during the rollout", earlier.withSum(1), key)
-		p.want("hits of the later program during the rollout", p.withSum(1), key)
+		var hits []string
+		for h, err := range cardsV0.bySum.Find(p.ctx, p.Node(1), 1) {
+			hits = append(hits, must(h, err).Key)
+		}
+		p.want("the earlier program finds the key during the rollout", slices.Contains(hits, key), true)
+		_, err := p.bySum.Count(p.ctx, p, 100)
+		p.wantError("a query of the later program during the rollout", err, rpc.ErrUnavailable)
 		p.next()
 		p.wantDuplicate("rival", edit{Mail: key})
-		must(p.get.Ask(p.ctx, p, key, actor.None{})) // converts it
 		p.want("hits for the earlier and the converted sum", []string{p.withSum(1), p.withSum(100)}, []string{"", key})
 	},
 	"idempotency key": func(p *pair, key string) {
