@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
@@ -293,7 +294,7 @@ func (n *parts) openCoordinator() (err error) {
 	c := &n.cfg
 	n.coord, err = coordinator.Open(coordinator.Config{
 		Self: membership.Member{ID: n.id, Address: n.self.Address, HTTP: c.HTTPAddr, Zone: c.Zone, Weight: c.Weight,
-			NonVoter: c.NonVoter, Program: c.Version, Supports: n.machine.Supports,
+			NonVoter: c.NonVoter, Program: c.Version, Supports: admin.Versions(n.machine.Supports),
 			Incarnation: n.self.Incarnation, Start: n.self.StartNumber(), Durable: n.self.Durable},
 		Types: n.caller.Types, Init: membership.Init{Replicas: c.Replicas, Limits: c.Transfer},
 		DataDir: n.raftDir(), MinVersion: n.self.MinVersion, ClusterName: c.ClusterName, ClusterID: n.self.ClusterID,

@@ -10,7 +10,6 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/internal/machine"
@@ -302,7 +301,7 @@ func TestCancelWaitsAtClusterVersion1(t *testing.T) {
 	}, options)
 	sinceVersion2 := regexp.MustCompile(`Abandoned|Member|ParentCompensates|\d\^/pay`)
 	version1 := chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) {
-		machine.Of(c).Supports = admin.Versions{Oldest: 1, Newest: 1}
+		machine.Of(c).Supports = struct{ Oldest, Newest int }{1, 1}
 	}}
 	run(t, version1, func(t *testing.T, c cluster, world *world) {
 		release = make(chan struct{})

@@ -8,8 +8,6 @@ import (
 	"context"
 	"net"
 	"time"
-
-	"chainmail/admin"
 )
 
 // Machine holds the replacements for one member. Its zero value is the real machine.
@@ -24,7 +22,7 @@ type Machine struct {
 	RaftCommitTimeout time.Duration
 	// Supports has the cluster versions that the member claims to support. Tests lower it to keep a
 	// new cluster at an earlier version. Default: upgrade.Supported.
-	Supports admin.Versions
+	Supports struct{ Oldest, Newest int }
 }
 
 // Handle holds a Machine. A public struct embeds it under an unexported alias.
