@@ -53,7 +53,7 @@ func ServeJSON[Req, Resp any](
 		err = problem("overloaded", "%v", err)
 	} else if err = readBody(r, &req); err == nil {
 		err = respond(b, w, r, func(ctx context.Context) (Resp, error) {
-			return f(r.WithContext(guardIdempotencyKey(ctx, r)), req)
+			return f(r.WithContext(guardIdempotencyKey(ctx, r, req)), req)
 		})
 	}
 	if err != nil {

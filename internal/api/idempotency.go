@@ -1,7 +1,9 @@
 package api
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"net/http"
 	"slices"
 	"strings"
@@ -55,15 +57,18 @@ func refusingIdempotencyKey(handle handleFunc) handleFunc {
 // shows whether it honours the key, and that is still early enough to refuse the request.
 type idempotencyGuard struct {
 	r          *http.Request
+	message    any // the decoded body of r
 	isHonoured atomic.Bool
 }
 
-// guardIdempotencyKey returns the context for an application's function that serves r.
-func guardIdempotencyKey(ctx context.Context, r *http.Request) context.Context {
-	if !hasIdempotencyKey(r) {
+// guardIdempotencyKey returns the context for an application's function that serves r, whose body is message.
+func guardIdempotencyKey(ctx context.Context, r *http.Request, message any) context.Context {
+	// A route that serves another method has promised that a repeat is safe (RFC 9110, section 9.2.2).
+	needsKey := r.Method == http.MethodPost || r.Method == http.MethodPatch
+	if !needsKey || !hasIdempotencyKey(r) {
 		return ctx
 	}
-	return calls.WithWriteGuard(ctx, &idempotencyGuard{r: r})
+	return calls.WithWriteGuard(ctx, &idempotencyGuard{r: r, message: message})
 }
 
 // CheckWrite implements calls.WriteGuard.
@@ -76,11 +81,20 @@ func (g *idempotencyGuard) CheckWrite(to protocol.Key, method, idempotencyKey st
 		return err
 	}
 	// An ID has only one run, so a start is safe if a repeat chooses the same ID.
-	hasStableID := strings.Contains(to.Name, key) || strings.Contains(g.r.URL.Path, to.Name)
-	isSafeStart := method == host.StartMethod && hasStableID
+	isSafeStart := method == host.StartMethod && (strings.Contains(to.Name, key) || g.hasText(to.Name))
 	if idempotencyKey == "" && !isSafeStart {
 		return idempotencyKeyRefusal(g.r)
 	}
 	g.isHonoured.Store(true)
 	return nil
+}
+
+// hasText reports whether text is made of segments of the request's path, or is a string in its body.
+func (g *idempotencyGuard) hasText(text string) bool {
+	if strings.Contains(g.r.URL.Path+"/", "/"+text+"/") {
+		return true
+	}
+	quoted, _ := json.Marshal(text)
+	body, _ := json.Marshal(g.message)
+	return bytes.Contains(body, quoted)
 }

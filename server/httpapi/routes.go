@@ -45,10 +45,11 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 // fail as overloaded, so give your server a ReadTimeout.
 // The request's context ends after the duration in ?timeout=, by default 5 s.
 //
-// The sender of the header Idempotency-Key believes that a repeat is safe. So the first write that f
-// makes with the request's context must pass a key with rpc.WithIdempotencyKey, or start a run whose ID is
-// in the path or contains the key. Otherwise it is not sent, and its error has the status 400. If f
-// makes repeats safe in another way, it says so by deleting the header first.
+// The sender of the header Idempotency-Key believes that a repeat is safe. HTTP requires that of a route for
+// PUT or DELETE anyway. For POST and PATCH, the first write that f makes with the request's context must pass
+// a key with rpc.WithIdempotencyKey, or start a run whose ID is in the path or the body, or contains the key.
+// Otherwise it is not sent, and its error has the status 400. If f makes repeats safe in another way, it says
+// so by deleting the header first.
 func JSON[Req, Resp any](f func(*http.Request, Req) (Resp, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(nil, w, r, f) })
 }
