@@ -11,7 +11,9 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/internal/test/testenv"
+	"chainmail/internal/upgrade"
 	"chainmail/rpc"
 	"chainmail/topic"
 	"chainmail/workflow"
@@ -197,6 +199,48 @@ func TestStoredMessagesKeepTheirMeaningInRollback(t *testing.T) {
 				for _, id := range []string{"input", "signal"} {
 					if cost, err := after.flow.Result(ctx, c, id); cost != 1 || err != nil {
 						t.Errorf("run %s: got the cost %d, %v, want 1", id, cost, err)
+					}
+				}
+			})
+		})
+	}
+}
+
+// Version 0.1.0 let a program remove a field at any time, and ran stored messages without it.
+func TestStoredMessagesLoseFieldThatWasRemovedBeforeUpgrade(t *testing.T) {
+	for name, isFinal := range map[string]bool{"version 1": false, "finalized": true} {
+		t.Run(name, func(t *testing.T) {
+			released := upgrade.Features
+			defer func() { upgrade.Features = released }()
+			testenv.VirtualTime(t, func(t *testing.T) {
+				with, without := newTillProgram[newPayment](), newTillProgram[oldPayment]()
+				upgrade.Features = released[:2]
+				c, ctx := newTillCluster(t, with.types), t.Context()
+				storeDryRuns(t, c, with)
+				upgrade.Features = released
+				c.deploy(without.types, 0, 1, 2)
+				if isFinal {
+					if _, err := coordinator.Of(c.Node(0)).FinalizeUpgrade(ctx); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if err := without.subscriber.Subscribe(ctx, c, "subscriber"); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := with.pay.Ask(ctx, c.Client(), "called", dryRun); !errors.Is(err, rpc.ErrRejected) {
+					t.Errorf("a call: got %v, want ErrRejected", err)
+				}
+				time.Sleep(paymentDelay + 5*time.Second)
+				for key, want := range map[string]till{"reminded": {100, 1}, "receiver": {100, 1}, "subscriber": {101, 2}} {
+					if got, err := without.get.Ask(ctx, c, key, actor.None{}); got != want {
+						t.Fatalf("till %s: got %+v, %v, want %+v", key, got, err, want)
+					}
+				}
+				ctx, cancel := context.WithTimeout(ctx, time.Minute) // Result waits for a paused run
+				defer cancel()
+				for _, id := range []string{"input", "signal"} {
+					if cost, err := without.flow.Result(ctx, c, id); cost != 101 || err != nil {
+						t.Errorf("run %s: got the cost %d, %v, want 101", id, cost, err)
 					}
 				}
 			})

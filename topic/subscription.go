@@ -99,7 +99,7 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 	if err != nil {
 		return nil, err
 	}
-	droppedAt, dropped := t.d.firstDropped(batches, next)
+	droppedAt, dropped := t.d.firstDropped(turn, batches, next)
 	var began time.Time
 	for e, err := range (reader[T]{definition: t.d, decode: t.decode}).events(partition, batches, next, next+count) {
 		if began.IsZero() { // decoding a large batch must not use up the time
@@ -125,12 +125,14 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 
 // firstDropped returns the offset of the first event from next on that sets a field which this program
 // lacks, and the error for it. Otherwise the offset is noEnd.
-func (d *definition) firstDropped(batches []batch, next uint64) (uint64, error) {
+func (d *definition) firstDropped(turn *host.Turn, batches []batch, next uint64) (uint64, error) {
 	if d.publish == nil { // the events of a change feed are states, which Migrate converts
 		return noEnd, nil
 	}
+	isRetired := func(path string) bool { return d.publish.IsRetired(turn, "[]."+path) }
 	for _, b := range batches {
-		if i, path := d.publish.Fields().DroppedInList(b.Records, int(max(next, b.Offset)-b.Offset)); path != "" {
+		first := int(max(next, b.Offset) - b.Offset)
+		if i, path := d.publish.Fields().DroppedInList(b.Records, first, isRetired); path != "" {
 			return b.Offset + uint64(i), fmt.Errorf("the event sets the field %.128q, which this member's program lacks; "+
 				"it waits for a program with that field", path)
 		}

@@ -140,7 +140,7 @@ func NewUndoFunc[T any](name string, f func(ctx context.Context, stepID string, 
 		if err := actor.CBOR.Unmarshal([]byte(argument), &arg); err != nil {
 			panic(fmt.Errorf("the argument of %s: %w; restore its type", name, err)) // pauses the run
 		}
-		if path := u.fields.Dropped([]byte(argument), &arg); path != "" {
+		if path := u.fields.Dropped([]byte(argument), &arg, nil); path != "" {
 			panic(fmt.Errorf("the argument of %s sets the field %q, which this program lacks; restore its type", name, path))
 		}
 		return f(ctx, stepID, arg)

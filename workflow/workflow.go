@@ -200,7 +200,7 @@ func handleEncoded[Req, Resp any](d *definition, typ *actor.Type[state], name st
 func adapt[In, Out any](f func(Context, In) (Out, error)) func(Context, string) ending {
 	return func(ctx Context, input string) ending {
 		var in In
-		if err := ctx.x.def.start.Decode(context.Background(), []byte(input), &in); err != nil {
+		if err := ctx.x.def.start.DecodeStored(ctx.x.host, []byte(input), &in); err != nil {
 			ctx.x.pause("the input: %v; restore its type", err)
 		}
 		out, err := f(ctx, in)

@@ -111,7 +111,8 @@ func samplePlacement() *membership.Placement {
 			DisputedBy: []string{"a"}, IsRebuilding: true, Schema: 1, Processes: 1<<63 + 3}},
 		Conversions: []membership.Conversion{{Type: "account", From: 1, To: 2, Changes: []string{"Mail"}}},
 		Shapes: []membership.Shape{{Type: "account",
-			Fields: []membership.Field{{Of: membership.OfState, Path: "Mail", Kind: "string"}}}},
+			Fields:  []membership.Field{{Of: membership.OfState, Path: "Mail", Kind: "string"}},
+			Retired: []membership.Field{{Of: membership.OfMessage + "pay", Path: "Note", Kind: "string"}}}},
 		Schemas: map[string]int{"account": 1},
 		Delivery: membership.Delivery{Paused: true, Resumed: 4, ImportsUntil: 5,
 			Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}}}}

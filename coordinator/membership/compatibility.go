@@ -17,6 +17,8 @@ import (
 type Shape struct {
 	Type   string `json:"type"`
 	Fields Fields `json:"fields"`
+	// Retired has those of the Fields that stored messages may lose. See Placement.IsRetired.
+	Retired Fields `json:"retired,omitempty" since:"2"`
 }
 
 func (p *Placement) findShape(typ string) (int, bool) {
@@ -38,13 +40,14 @@ func (p *Placement) setStoredFields(typ string, fields []Field) {
 	if exists {
 		p.Shapes[i].Fields = fields
 	} else {
-		p.Shapes = slices.Insert(p.Shapes, i, Shape{typ, fields})
+		p.Shapes = slices.Insert(p.Shapes, i, Shape{Type: typ, Fields: fields})
 	}
 }
 
 // recordFields adds the fields of t to those that may be stored. A field stays there when programs
 // drop it, because its values do too.
 func (p *Placement) recordFields(t Type) {
+	p.reviveFields(t)
 	stored := p.storedFields(t.Name)
 	if added := onlyIn(t.fieldsIn(p.Schemas[t.Name]), stored); len(added) > 0 {
 		p.setStoredFields(t.Name, slices.SortedFunc(slices.Values(slices.Concat(stored, added)), CompareFields))

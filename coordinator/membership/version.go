@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"chainmail/admin"
+	"chainmail/internal/upgrade"
 )
 
 // The cluster version decides which commands and fields may appear in the Raft log; see package
@@ -180,6 +181,9 @@ func (p *draft) upgrade(c Upgrade) Result {
 	}
 	if reasons := p.whyUnsupported(c.To); len(reasons) > 0 {
 		return Result{Code: CodeVersion, Text: strings.Join(reasons, "; ")}
+	}
+	if p.Cluster() < upgrade.RetiredFields {
+		p.retireFields()
 	}
 	p.ClusterVersion = c.To
 	return Result{}

@@ -17,6 +17,10 @@ const KeptTokens = 2
 // message. An older member would take it for that of another program's type, and compare nothing.
 const SetFieldHashes = 2
 
+// RetiredFields is the cluster version from which a stored message keeps each field that a program has
+// had. The placement lists those that were gone before; see membership.Placement.IsRetired.
+const RetiredFields = 2
+
 // Annotations is the cluster version from which a page may begin with what its codec would lose, such as
 // the zone of a time. An older member could not decode that page.
 const Annotations = 2

@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -46,13 +45,13 @@ func NewMessage(c Codec, t reflect.Type) *Message {
 // such as a zero UUID. Decoders notice neither. Most messages have no such field, and stay as they are.
 func (m *Message) Mark(body []byte) []byte {
 	o, isAmbiguous := m.outline()
-	if !isAmbiguous {
+	if !isAmbiguous || o == nil {
 		return body
 	}
 	return o.rewrite(body, func(o *outline, all []entry) []entry {
 		kept := all[:0]
 		for _, e := range all {
-			isClear := e.field == nil || e.field.isStruct || e.isUnset == looksUnset(o.syntax, e.value, maxUnsetDepth)
+			isClear := e.field == nil || e.field.isStruct || e.isUnset == looksUnset(o.syntax, e.value)
 			if !isClear && e.isUnset {
 				continue
 			}
@@ -78,41 +77,46 @@ func (m *Message) Unmark(body []byte) []byte {
 
 // Dropped returns the path of a set field that the codec has dropped when it decoded body into v, such as
 // "Items[].Price". It returns "" if there is none. With Protobuf, the path ends with the field's number.
-func (m *Message) Dropped(body []byte, v any) string {
+//
+// isRetired is nil, except for a stored message. It reports whether the field at a path is meant to be
+// dropped. With Protobuf, those with a reserved number are.
+func (m *Message) Dropped(body []byte, v any, isRetired func(path string) bool) string {
 	if m.isProtobuf {
-		return unknownIn(marshalSource(v).(proto.Message).ProtoReflect())
+		return unknownIn(marshalSource(v).(proto.Message).ProtoReflect(), isRetired != nil)
 	}
 	o, _ := m.outline()
-	return strings.TrimPrefix(o.dropped(body), ".")
+	return o.dropped(body, isRetired)
 }
 
 // DroppedInList is Dropped for the elements of a list that the codec can decode, from the one with the
-// index first on. It also returns the index of the element.
-func (m *Message) DroppedInList(body []byte, first int) (index int, path string) {
+// index first on. It also returns the index of the element. Paths begin at the element.
+func (m *Message) DroppedInList(body []byte, first int, isRetired func(path string) bool) (index int, path string) {
 	o, _ := m.outline()
 	if o == nil || !o.syntax.isValid(body) {
 		return 0, ""
 	}
-	_, items := o.syntax.open(body)
-	for item, rest := o.syntax.next(items); item != nil; item, rest = o.syntax.next(rest) {
-		if path := o.elem.dropped(item); path != "" && index >= first {
-			return index, strings.TrimPrefix(path, ".")
+	_, items := split(o.syntax, body)
+	for index = first; index < len(items); index++ {
+		if path := o.elem.dropped(items[index], isRetired); path != "" {
+			return index, path
 		}
-		index++
 	}
 	return 0, ""
 }
 
 // unknownIn returns the path of a field at any depth of m that its type lacks. Protobuf sends only
 // fields that are set.
-func unknownIn(m protoreflect.Message) (path string) {
-	if unknown := m.GetUnknown(); len(unknown) > 0 {
-		number, _, _ := protowire.ConsumeTag(unknown)
-		return strconv.Itoa(int(number))
+func unknownIn(m protoreflect.Message, ignoresReserved bool) (path string) {
+	for unknown := m.GetUnknown(); len(unknown) > 0; {
+		number, _, size := protowire.ConsumeField(unknown)
+		if size < 0 || !ignoresReserved || !m.Descriptor().ReservedRanges().Has(number) {
+			return strconv.Itoa(int(number))
+		}
+		unknown = unknown[size:]
 	}
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		visit := func(v protoreflect.Value) bool {
-			if inner := unknownIn(v.Message()); inner != "" {
+			if inner := unknownIn(v.Message(), ignoresReserved); inner != "" {
 				path = f.TextName() + "." + inner
 			}
 			return path == ""
@@ -186,11 +190,15 @@ func (o *outline) withoutUnset(b []byte, yield func([]byte) bool) bool {
 		key string
 	}
 	numbers := map[place]int{} // of the fields that are unset somewhere in b
-	left := min(maxEncodings, maxEncodingsBytes/len(b))
-	for queue := [][]int{nil}; len(queue) > 0; queue = queue[1:] {
+	left, bytesLeft := maxEncodings, maxEncodingsBytes
+	for queue := [][]int{nil}; len(queue) > 0 && bytesLeft > 0; queue = queue[1:] {
 		omitted := queue[0] // ascending
+		bytesLeft -= len(b)
 		encoding := o.rewrite(b, func(in *outline, all []entry) []entry {
 			return slices.DeleteFunc(all, func(e entry) bool {
+				if e.field != nil && e.field.outline != nil { // it is copied again at each level
+					bytesLeft -= len(e.value)
+				}
 				at := place{in, string(e.key)}
 				if e.isUnset && numbers[at] == 0 {
 					numbers[at] = len(numbers) + 1
@@ -212,7 +220,7 @@ func (o *outline) withoutUnset(b []byte, yield func([]byte) bool) bool {
 // Reencode returns body as the codec encodes it for this program, or nil if that would change its meaning.
 func (m *Message) Reencode(body []byte) []byte {
 	v := reflect.New(m.t).Interface()
-	if m.codec.Unmarshal(body, v) != nil || m.Dropped(body, v) != "" {
+	if m.codec.Unmarshal(body, v) != nil || m.Dropped(body, v, nil) != "" {
 		return nil
 	}
 	b, _ := m.codec.Marshal(v)

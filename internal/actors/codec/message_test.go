@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
@@ -89,12 +90,12 @@ func TestDroppedFindsExactlyTheSetFields(t *testing.T) {
 			if err := c.Unmarshal(body, &old); err != nil {
 				t.Fatal(err)
 			}
-			if got := messageFor[oldOrder](c).Dropped(body, &old); got != want {
+			if got := messageFor[oldOrder](c).Dropped(body, &old, nil); got != want {
 				t.Errorf("%T, %q: got the field %q, want %q", c, body, got, want)
 			}
 			var got newOrder
 			err := c.Unmarshal(body, &got)
-			if err != nil || !reflect.DeepEqual(got, sent) || messageFor[newOrder](c).Dropped(body, &got) != "" {
+			if err != nil || !reflect.DeepEqual(got, sent) || messageFor[newOrder](c).Dropped(body, &got, nil) != "" {
 				t.Errorf("%T: got %+v, %v, want %+v", c, got, err, sent)
 			}
 		}
@@ -115,10 +116,38 @@ func TestDroppedFindsUnknownFieldsOfProtobuf(t *testing.T) {
 		if err := Protobuf.Unmarshal(body, &got); err != nil {
 			t.Fatal(err)
 		}
-		if path := messageFor[*structpb.Struct](Protobuf).Dropped(body, &got); path != want {
+		if path := messageFor[*structpb.Struct](Protobuf).Dropped(body, &got, nil); path != want {
 			t.Errorf("got the field %q, want %q", path, want)
 		}
 		inner.ProtoReflect().SetUnknown(append(protowire.AppendTag(nil, 99, protowire.VarintType), 1))
+	}
+}
+
+func TestDroppedIgnoresRetiredFieldsOfStoredMessage(t *testing.T) {
+	isRetired := func(path string) bool { return path == "Lines[].IsFree" }
+	for want, sent := range map[string]newOrder{
+		"":     {Lines: []newLine{{IsFree: true}}},
+		"Tags": {Lines: []newLine{{IsFree: true}}, Tags: []string{"a"}},
+	} {
+		if got := messageFor[oldOrder](JSON).Dropped(encodeMessage(t, JSON, sent), nil, isRetired); got != want {
+			t.Errorf("got the field %q, want %q", got, want)
+		}
+	}
+	const reserved, unknown = 4, 99 // in FieldOptions
+	var body []byte
+	for _, x := range []struct {
+		number protowire.Number
+		want   string
+	}{{reserved, ""}, {unknown, "99"}} {
+		body = append(protowire.AppendTag(body, x.number, protowire.VarintType), 1)
+		var got *descriptorpb.FieldOptions
+		if err := Protobuf.Unmarshal(body, &got); err != nil {
+			t.Fatal(err)
+		}
+		m := messageFor[*descriptorpb.FieldOptions](Protobuf)
+		if stored, called := m.Dropped(body, &got, isRetired), m.Dropped(body, &got, nil); stored != x.want || called != "4" {
+			t.Errorf("got the field %q if it is stored and %q if not, want %q and 4", stored, called, x.want)
+		}
 	}
 }
 
@@ -216,7 +245,7 @@ func FuzzMessage(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		for _, m := range all {
 			m.FromOtherJSON(body)
-			m.DroppedInList(body, 0)
+			m.DroppedInList(body, 0, nil)
 			want := m.SetFields(body)
 			if again := m.Reencode(body); again != nil && want == nil {
 				t.Errorf("%q can be decoded, but has no fields", body)

@@ -2,6 +2,7 @@ package codec
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"reflect"
 )
@@ -20,24 +21,33 @@ func (m *Message) FromOtherJSON(text []byte) []byte {
 		return nil
 	}
 	from, _ := outlineOf(JSON, m.t)
-	return m.graft(from, text, m.Mark(body))
+	return m.graft(from, text, m.Mark(body), maxGraftDepth)
 }
+
+// maxGraftDepth bounds the work of graft, which reads a value once for each level.
+const maxGraftDepth = 32
 
 // graft adds the fields of text that its outline lacks to body, which encodes the others. It returns nil if
 // it finds no place for one that is set.
-func (m *Message) graft(o *outline, text, body []byte) []byte {
+func (m *Message) graft(o *outline, text, body []byte, depth int) []byte {
 	s := syntaxOf(Base(m.codec))
 	if o == nil {
 		return body
 	}
 	form, parts := split(o.syntax, text)
 	bodyForm, items := split(s, body)
+	valueIndex := indexValues(s, bodyForm, items)
+	isGrafted := make([]bool, len(items))
 	// An unset field may be missing from body, and a map's key may be written differently.
 	graftAt := func(i int, o *outline, text []byte) bool {
-		if i < 0 || i >= len(items) || form != bodyForm {
-			return o.dropped(text) == ""
+		if i < 0 || i >= len(isGrafted) || form != bodyForm || depth == 0 {
+			return o.dropped(text, nil) == ""
 		}
-		items[i] = m.graft(o, text, items[i])
+		if isGrafted[i] { // text repeats a name, and each graft would read the results of the others
+			return false
+		}
+		isGrafted[i] = true
+		items[i] = m.graft(o, text, items[i], depth-1)
 		return items[i] != nil
 	}
 	for i := range parts {
@@ -47,9 +57,9 @@ func (m *Message) graft(o *outline, text, body []byte) []byte {
 			isPlaced = graftAt(i, o.elem, parts[i])
 		case i%2 == 0: // a key
 		case o.fields == nil:
-			isPlaced = graftAt(valueIndex(s, items, o.syntax.name(parts[i-1])), o.elem, parts[i])
+			isPlaced = graftAt(valueIndex(o.syntax.name(parts[i-1])), o.elem, parts[i])
 		case o.field(parts[i-1]) != nil:
-			isPlaced = graftAt(valueIndex(s, items, o.syntax.name(parts[i-1])), o.field(parts[i-1]).outline, parts[i])
+			isPlaced = graftAt(valueIndex(o.syntax.name(parts[i-1])), o.field(parts[i-1]).outline, parts[i])
 		default:
 			key, value := m.transcode(parts[i-1]), m.transcode(parts[i])
 			items = append(items, key, value)
@@ -65,16 +75,16 @@ func (m *Message) graft(o *outline, text, body []byte) []byte {
 	return withPrefix(body[:len(body)-len(unmarked(s, body))], s.join(bodyForm, items))
 }
 
-// valueIndex returns the index of the value with a name among the items of an object, or -1.
-func valueIndex(s syntax, items [][]byte, name []byte) int {
-	for _, isSame := range []func(a, b []byte) bool{bytes.Equal, bytes.EqualFold} {
-		for i := 0; i+1 < len(items); i += 2 {
-			if isSame(s.name(items[i]), name) {
-				return i + 1
-			}
-		}
+// indexValues returns a function that finds the index of the value with a name among the items of an
+// object, or -1. It prefers a name with the same case.
+func indexValues(s syntax, f form, items [][]byte) func(name []byte) int {
+	exact, folded := map[string]int{}, map[string]int{}
+	for i := 0; f == objectForm && i < len(items); i += 2 {
+		name := s.name(items[i])
+		exact[string(name)] = i + 1
+		folded[string(bytes.ToLower(name))] = i + 1
 	}
-	return -1
+	return func(name []byte) int { return cmp.Or(exact[string(name)], folded[string(bytes.ToLower(name))], -1) }
 }
 
 // transcode converts a JSON value of an unknown type to the codec. It returns nil if that fails.

@@ -2,6 +2,7 @@ package codec
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"reflect"
 	"slices"
@@ -83,7 +84,7 @@ func (b *outlineBuilder) addFields(o *outline, t reflect.Type) {
 		}
 		o.fields[name] = f
 		o.folded[strings.ToLower(name)] = f
-		looksSet := f.zero != nil && !looksUnset(o.syntax, f.zero, maxUnsetDepth)
+		looksSet := f.zero != nil && !looksUnset(o.syntax, f.zero)
 		b.isAmbiguous = b.isAmbiguous || !f.isStruct && (looksSet || b.mayLookUnset(t))
 	}
 }
@@ -113,48 +114,56 @@ func (b *outlineBuilder) mayLookUnset(t reflect.Type) bool {
 	return HasOwnEncoding(b.codec, t) && t != timeType
 }
 
-// maxUnsetDepth bounds the work of looksUnset, which reads a value once for each level.
+// maxUnsetDepth bounds the work of Message.Mark, which calls looksUnset for each level of a value.
 const maxUnsetDepth = 32
 
-// looksUnset guesses without the type of a field whether b encodes its zero value. Message.Mark makes
-// the guess right.
-func looksUnset(s syntax, b []byte, depth int) bool {
-	if depth == 0 || len(unmarked(s, b)) < len(b) {
-		return false
+// looksUnset guesses without the type of a field whether b begins with its zero value. Message.Mark
+// makes the guess right.
+func looksUnset(s syntax, b []byte) bool {
+	_, ok := skipUnset(s, b, maxUnsetDepth)
+	return ok
+}
+
+// skipUnset returns what follows the value with which b begins, if that looks unset.
+func skipUnset(s syntax, b []byte, depth int) (rest []byte, ok bool) {
+	f, c := s.enter(b)
+	if depth == 0 || len(unmarked(s, b)) < len(b) || f == listForm { // a nil slice is null
+		return nil, false
 	}
-	form, items := s.open(b)
-	if form != objectForm {
-		return form == scalarForm && s.isZero(b) // a nil slice is null
+	if f == scalarForm {
+		value, rest := cut(s, b)
+		return rest, s.isZero(value)
 	}
-	for key, rest := s.next(items); key != nil; key, rest = s.next(rest) {
-		var value []byte
-		if value, rest = s.next(rest); !looksUnset(s, value, depth-1) {
-			return false
+	for {
+		if c, ok = s.step(c); !ok {
+			return c.rest, true
+		}
+		_, c = cutKey(s, c)
+		if c.rest, ok = skipUnset(s, c.rest, depth-1); !ok {
+			return nil, false
 		}
 	}
-	return true
+}
+
+// cutKey returns the key of an object at which c is, and moves to its value.
+func cutKey(s syntax, c cursor) (key []byte, _ cursor) {
+	key, c.rest = cut(s, c.rest)
+	c, _ = s.step(c)
+	return key, c
 }
 
 // isUnset reports whether b encodes the zero value of f. f is nil for a field that the type lacks.
+// For a struct with fields, rewriteFirst decides that.
 func (f *fieldOutline) isUnset(s syntax, b []byte) bool {
 	switch {
 	case f != nil && f.isStruct:
-		form, items := split(s, b)
-		if form != objectForm {
-			return string(b) == s.null()
-		}
-		for entry := range slices.Chunk(items, 2) {
-			if !f.outline.field(entry[0]).isUnset(s, entry[1]) {
-				return false
-			}
-		}
-		return true
+		return string(b) == s.null()
 	case f != nil && f.zero != nil:
 		return bytes.Equal(unmarked(s, b), f.zero)
 	case f != nil && f.isNillable:
 		return string(b) == s.null()
 	}
-	return looksUnset(s, b, maxUnsetDepth)
+	return looksUnset(s, b)
 }
 
 // field returns the field with an encoded key, as the decoder finds it, or nil.
@@ -166,42 +175,64 @@ func (o *outline) field(key []byte) *fieldOutline {
 	return o.folded[strings.ToLower(string(name))]
 }
 
-// dropped returns the path of a set field in b that the type lacks, such as ".Items[].Price", or "".
-// It allocates nothing if there is none, because each message passes here.
-func (o *outline) dropped(b []byte) string {
+// dropped returns the path of a set field in b that the type lacks, such as "Items[].Price", or "". It
+// ignores those for which isRetired, unless nil, returns true.
+func (o *outline) dropped(b []byte, isRetired func(path string) bool) string {
 	if o == nil {
 		return ""
 	}
-	s := o.syntax
-	form, items := s.open(b)
-	for item, rest := s.next(items); item != nil; item, rest = s.next(rest) {
-		key := item
-		if form == objectForm {
-			item, rest = s.next(rest)
-		}
-		var path string
-		if o.fields != nil && form == objectForm {
-			path = o.droppedInField(key, item)
-		} else if path = o.elem.dropped(item); path != "" {
-			path = "[]" + path
-		}
-		if path != "" {
-			return path
-		}
-	}
-	return ""
+	var buffer [128]byte // each message passes here, so a short path is not allocated
+	path, _ := o.droppedInFirst(b, buffer[:0], isRetired)
+	return path
 }
 
-func (o *outline) droppedInField(key, value []byte) string {
-	var inner string
-	f := o.field(key)
-	if f != nil {
-		inner = f.outline.dropped(value)
+// droppedInFirst is dropped for the value with which b begins, whose own path is at. If it finds no field,
+// it returns what follows the value.
+func (o *outline) droppedInFirst(b, at []byte, isRetired func(string) bool) (path string, rest []byte) {
+	s := o.syntax
+	form, c := s.enter(b)
+	if form == scalarForm {
+		return "", b[s.size(b):]
 	}
-	if inner == "" && (f != nil || f.isUnset(o.syntax, value)) {
-		return ""
+	for isItem := false; path == ""; {
+		if c, isItem = s.step(c); !isItem {
+			break
+		}
+		var key []byte
+		if form == objectForm {
+			key, c = cutKey(s, c)
+		}
+		inner, isField := o.elem, o.fields != nil && form == objectForm
+		var f *fieldOutline
+		if isField {
+			f = o.field(key)
+		}
+		if f != nil {
+			inner = f.outline
+		}
+		switch {
+		case inner != nil && isField:
+			path, c.rest = inner.droppedInFirst(c.rest, appendName(at, s.name(key)), isRetired)
+		case inner != nil:
+			path, c.rest = inner.droppedInFirst(c.rest, append(at, "[]"...), isRetired)
+		case isField && f == nil && !looksUnset(s, c.rest):
+			path = cmp.Or(string(appendName(at, s.name(key))), `""`)
+			if isRetired != nil && isRetired(path) {
+				path = ""
+			}
+			fallthrough
+		default:
+			c.rest = c.rest[s.size(c.rest):]
+		}
 	}
-	return "." + string(o.syntax.name(key)) + inner
+	return path, c.rest
+}
+
+func appendName(path, name []byte) []byte {
+	if len(path) > 0 {
+		path = append(path, '.')
+	}
+	return append(path, name...)
 }
 
 // entry is a field in an encoded struct.
@@ -211,40 +242,68 @@ type entry struct {
 	isUnset    bool
 }
 
+// An editFunc returns the entries that replace those of a struct.
+type editFunc func(*outline, []entry) []entry
+
 // rewrite returns b with the entries of each struct replaced by the result of edit. Inner structs come
 // first. It does not modify b.
-func (o *outline) rewrite(b []byte, edit func(*outline, []entry) []entry) []byte {
-	if o == nil {
-		return b
+func (o *outline) rewrite(b []byte, edit editFunc) []byte {
+	out, _, _ := o.rewriteFirst(o.syntax, b, edit)
+	return out
+}
+
+// rewriteFirst is rewrite for the value with which b begins. It also returns what follows the value, and
+// whether it is a struct without a set field. o may be nil.
+func (o *outline) rewriteFirst(s syntax, b []byte, edit editFunc) (out, rest []byte, isEmpty bool) {
+	form, c := s.enter(b)
+	if o == nil || form == scalarForm {
+		out, rest = cut(s, b)
+		return out, rest, false
 	}
-	s := o.syntax
-	form, items := split(s, b)
-	if form == scalarForm {
-		return b
+	isStruct := o.fields != nil && form == objectForm
+	var items [][]byte
+	var entries []entry
+	for isItem := false; ; {
+		if c, isItem = s.step(c); !isItem {
+			break
+		}
+		var e entry
+		if form == objectForm {
+			e.key, c = cutKey(s, c)
+		}
+		if isStruct {
+			e, c.rest = o.rewriteField(s, e.key, c.rest, edit)
+			entries = append(entries, e)
+			continue
+		}
+		e.value, c.rest, _ = o.elem.rewriteFirst(s, c.rest, edit)
+		if form == objectForm {
+			items = append(items, e.key)
+		}
+		items = append(items, e.value)
+	}
+	if isStruct {
+		isEmpty = !slices.ContainsFunc(entries, func(e entry) bool { return !e.isUnset })
+		for _, e := range edit(o, entries) {
+			items = append(items, e.key, e.value)
+		}
 	}
 	mark := b[:len(b)-len(unmarked(s, b))]
-	if o.fields == nil || form != objectForm {
-		for i, item := range items {
-			if isKey := form == objectForm && i%2 == 0; !isKey {
-				items[i] = o.elem.rewrite(item, edit)
-			}
-		}
-		return withPrefix(mark, s.join(form, items))
+	return withPrefix(mark, s.join(form, items)), c.rest, isEmpty
+}
+
+// rewriteField returns the entry for a key of the struct o and the value with which b begins, and what
+// follows that.
+func (o *outline) rewriteField(s syntax, key, b []byte, edit editFunc) (e entry, rest []byte) {
+	e = entry{field: o.field(key), key: key}
+	var inner *outline
+	if e.field != nil {
+		inner = e.field.outline
 	}
-	entries := make([]entry, 0, len(items)/2)
-	for pair := range slices.Chunk(items, 2) {
-		e := entry{field: o.field(pair[0]), key: pair[0], value: pair[1]}
-		e.isUnset = e.field.isUnset(s, e.value)
-		if e.field != nil {
-			e.value = e.field.outline.rewrite(e.value, edit)
-		}
-		entries = append(entries, e)
-	}
-	items = items[:0]
-	for _, e := range edit(o, entries) {
-		items = append(items, e.key, e.value)
-	}
-	return withPrefix(mark, s.join(form, items))
+	var isEmpty bool
+	e.value, rest, isEmpty = inner.rewriteFirst(s, b, edit)
+	e.isUnset = isEmpty && e.field.isStruct || e.field.isUnset(s, b[:len(b)-len(rest)])
+	return e, rest
 }
 
 func withPrefix(prefix, b []byte) []byte {

@@ -21,11 +21,13 @@ const (
 // parts. Except for isValid, its methods require valid input.
 type syntax interface {
 	isValid(b []byte) bool
-	// open returns the form of the value b, and its items for next.
-	open(b []byte) (form, []byte)
-	// next returns the first item and those after it. The item is nil if none is left.
-	next(items []byte) (item, rest []byte)
-	// join is the inverse of open and next.
+	// enter returns the form of the value with which b begins. Unless it is a scalar, step finds its items.
+	enter(b []byte) (form, cursor)
+	// step moves to the next item, or reports that there is none and moves past the list or object.
+	step(c cursor) (_ cursor, isItem bool)
+	// size returns the size of the value with which b begins.
+	size(b []byte) int
+	// join is the inverse of split.
 	join(f form, items [][]byte) []byte
 	// name returns the text of a key.
 	name(key []byte) []byte
@@ -36,6 +38,14 @@ type syntax interface {
 	mark() string
 }
 
+// A cursor is a position in a list or an object. Its user reads each item, and sets rest to what follows.
+// So nobody needs an item's size before reading it, which would read a deep value once for each level.
+type cursor struct {
+	rest  []byte
+	index int // of the item that step finds next
+	count int // of the items, if the encoding says that first; otherwise -1
+}
+
 func syntaxOf(c Codec) syntax {
 	if c == JSON {
 		return jsonSyntax{}
@@ -43,10 +53,21 @@ func syntaxOf(c Codec) syntax {
 	return cborSyntax{}
 }
 
+// cut returns the value with which b begins, and what follows it.
+func cut(s syntax, b []byte) (value, rest []byte) {
+	size := s.size(b)
+	return b[:size:size], b[size:]
+}
+
 // split returns the form of b and all its items.
 func split(s syntax, b []byte) (f form, items [][]byte) {
-	f, rest := s.open(b)
-	for item, rest := s.next(rest); item != nil; item, rest = s.next(rest) {
+	f, c := s.enter(b)
+	if f == scalarForm {
+		return f, nil
+	}
+	for c, isItem := s.step(c); isItem; c, isItem = s.step(c) {
+		var item []byte
+		item, c.rest = cut(s, c.rest)
 		items = append(items, item)
 	}
 	return f, items
@@ -107,24 +128,32 @@ func cborSize(b []byte) int {
 
 func (cborSyntax) isValid(b []byte) bool { return cborDecoder.Wellformed(b) == nil }
 
-func (s cborSyntax) open(b []byte) (form, []byte) {
+func (s cborSyntax) enter(b []byte) (form, cursor) {
 	b = unmarked(s, b)
-	switch major, _, size := cborHead(b); major {
-	case cborArray:
-		return listForm, b[size:]
-	case cborMap:
-		return objectForm, b[size:]
+	major, n, size := cborHead(b)
+	f, c := listForm, cursor{rest: b[size:], count: int(n)}
+	if major == cborMap {
+		f = objectForm
+		c.count *= 2
+	} else if major != cborArray {
+		return scalarForm, cursor{}
 	}
-	return scalarForm, nil
+	if b[0]&0x1f == cborIndefinite {
+		c.count = -1
+	}
+	return f, c
 }
 
-func (cborSyntax) next(items []byte) (item, rest []byte) {
-	if len(items) == 0 || items[0] == cborBreak {
-		return nil, nil
+func (cborSyntax) step(c cursor) (cursor, bool) {
+	if c.count < 0 && c.rest[0] == cborBreak {
+		c.rest = c.rest[1:]
+		return c, false
 	}
-	size := cborSize(items)
-	return items[:size:size], items[size:]
+	c.index++
+	return c, c.count < 0 || c.index <= c.count
 }
+
+func (cborSyntax) size(b []byte) int { return cborSize(b) }
 
 func (cborSyntax) join(f form, items [][]byte) []byte {
 	major, n := byte(cborArray), len(items)
@@ -176,40 +205,52 @@ const jsonSpace = " \t\r\n"
 
 func (jsonSyntax) isValid(b []byte) bool { return json.Valid(b) }
 
-func (jsonSyntax) open(b []byte) (form, []byte) {
-	switch b = bytes.Trim(b, jsonSpace); b[0] {
+func (jsonSyntax) enter(b []byte) (form, cursor) {
+	switch b = bytes.TrimLeft(b, jsonSpace); b[0] {
 	case '[':
-		return listForm, b[1 : len(b)-1]
+		return listForm, cursor{rest: b[1:], count: -1}
 	case '{':
-		return objectForm, b[1 : len(b)-1]
+		return objectForm, cursor{rest: b[1:], count: -1}
 	}
-	return scalarForm, nil
+	return scalarForm, cursor{}
 }
 
-func (jsonSyntax) next(items []byte) (item, rest []byte) {
+func (jsonSyntax) step(c cursor) (cursor, bool) {
+	if b := bytes.TrimLeft(c.rest, jsonSpace); b[0] == ']' || b[0] == '}' {
+		c.rest = bytes.TrimLeft(b[1:], jsonSpace)
+		return c, false
+	}
+	if c.index > 0 {
+		c.rest = c.rest[1:] // a comma or a colon
+	}
+	c.index++
+	return c, true
+}
+
+// size includes the white space around the value.
+func (jsonSyntax) size(b []byte) int {
 	depth := 0
-	for i := 0; i < len(items); i++ {
-		switch items[i] {
+	for i := 0; i < len(b); i++ {
+		switch b[i] {
 		case '"':
-			for i++; items[i] != '"'; i++ {
-				if items[i] == '\\' {
+			for i++; b[i] != '"'; i++ {
+				if b[i] == '\\' {
 					i++
 				}
 			}
 		case '[', '{':
 			depth++
 		case ']', '}':
-			depth--
+			if depth--; depth < 0 {
+				return i
+			}
 		case ',', ':':
 			if depth == 0 {
-				return items[:i:i], items[i+1:]
+				return i
 			}
 		}
 	}
-	if len(bytes.Trim(items, jsonSpace)) == 0 {
-		return nil, nil
-	}
-	return slices.Clip(items), nil
+	return len(b)
 }
 
 func (jsonSyntax) join(f form, items [][]byte) []byte {

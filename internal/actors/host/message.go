@@ -37,19 +37,43 @@ func (m *Method) EncodeAnswer(ctx context.Context, v any) ([]byte, error) {
 }
 
 // Decode decodes a message of m into the value that v points to. It fails if the message sets a field that
-// this program lacks, because it would mean something else without it. ctx is that of the handler, if any.
+// this program lacks, because it would mean something else without it. ctx is that of the handler.
 func (m *Method) Decode(ctx context.Context, body []byte, v any) error {
+	t := Current(ctx)
+	if t != nil && t.runsStoredMessage() {
+		return m.DecodeStored(t, body, v)
+	}
+	return m.decode(t, body, v, nil)
+}
+
+// DecodeStored is Decode for a message that was stored, which nobody can send again without a retired field.
+func (m *Method) DecodeStored(t *Turn, body []byte, v any) error {
+	return m.decode(t, body, v, func(path string) bool { return m.IsRetired(t, path) })
+}
+
+// IsRetired reports whether a stored message of m may lose the field at a path. See
+// membership.Placement.IsRetired.
+func (m *Method) IsRetired(t *Turn, path string) bool {
+	return t.i.h.cfg.Caller.Placement().IsRetired(m.d.Name, membership.Field{Of: membership.OfMessage + m.Name, Path: path})
+}
+
+// runsStoredMessage reports whether the turn belongs to a durable message or a reminder.
+func (t *Turn) runsStoredMessage() bool {
+	return t.Received() != nil || t.e != nil && hostMethodOf(t.e.Method).mayBeReminder
+}
+
+func (m *Method) decode(t *Turn, body []byte, v any, isRetired func(path string) bool) error {
 	if err := m.d.Decode(body, v); err != nil {
 		return err
 	}
-	path := m.fields.Dropped(body, v)
+	path := m.fields.Dropped(body, v, isRetired)
 	if path == "" {
 		return nil
 	}
 	const lacks = "the message of %s sets the field %.128q, which %s lacks in this member's program; %s"
 	typ := reflect.TypeOf(v).Elem()
 	// As with a new method, the call is not wrong during a rollout, and a durable message must wait.
-	if t := Current(ctx); t != nil && m.mayBeKnown(t.i.h.cfg.Caller.Placement(), path) {
+	if t != nil && m.mayBeKnown(t.i.h.cfg.Caller.Placement(), path) {
 		return protocol.Errorf(protocol.AppUnavailable, lacks, m.Name, path, typ, "try again when all members have the field")
 	}
 	return protocol.Errorf(protocol.AppBadBody, lacks, m.Name, path, typ, "leave the field unset, or add it to the program")
