@@ -233,13 +233,17 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 	if err != nil {
 		return err
 	}
+	clockFile, err := n.openClockFile()
+	if err != nil {
+		return err
+	}
 	l, err := n.machine.Network.Listen(ctx, n.cfg.BindAddr)
 	if err != nil {
 		return err
 	}
 	mc := member.Config{ID: n.id, ClusterID: clusterID, Incarnation: start.Incarnation, Starts: start.Starts,
 		DownAfter: n.cfg.Membership.DownAfter, Durable: n.cfg.Store != StoreMemory, Rings: new(member.RingDigests),
-		MinVersion: minVersion, Revoked: n.revoked, Logger: n.log, OwnClock: n.machine.Clock}
+		MinVersion: minVersion, Revoked: n.revoked, Logger: n.log, OwnClock: n.machine.Clock, ClockFile: clockFile}
 	mc.Address, err = n.cfg.advertised(l)
 	if err != nil {
 		l.Close()
@@ -288,6 +292,15 @@ func (n *parts) raftDir() string {
 		return ""
 	}
 	return filepath.Join(n.cfg.DataDir, "raft")
+}
+
+// openClockFile opens the file with the last cluster time. Only times in a durable store outlive
+// a restart of all members.
+func (n *parts) openClockFile() (member.ClockFile, error) {
+	if n.cfg.DataDir == "" || n.cfg.Store == StoreMemory {
+		return member.ClockFile{}, nil
+	}
+	return member.OpenClockFile(filepath.Join(n.cfg.DataDir, "cluster-time"))
 }
 
 func (n *parts) openCoordinator() (err error) {

@@ -220,6 +220,32 @@ func TestWrongClockFromTheStartHarmsNothing(t *testing.T) {
 	}
 }
 
+// All members stop, and only two return at first. Member 1 has a wrong clock, and may have stopped days earlier.
+// The right clock is a little behind.
+func TestWrongClockAfterAllMembersRestart(t *testing.T) {
+	for _, offset := range []time.Duration{twoDays, -twoDays} {
+		t.Run(fmt.Sprint(offset), func(t *testing.T) {
+			past := []time.Duration{-2 * twoDays, -2 * twoDays, -2 * twoDays}
+			withClocks(t, chainmailtest.Options{Durable: true}, past, func(c *clockedCluster) {
+				c.Kill(1)
+				time.Sleep(3 * time.Second)
+				c.setAll(0)
+				c.write()
+				time.Sleep(time.Second)
+				c.Kill(0, 2)
+				c.clocks[0].set(-5 * time.Second)
+				c.clocks[1].set(offset)
+				c.Restart(1, 0)
+				c.write()
+				c.clocks[0].set(0)
+				c.Restart(2)
+				time.Sleep(3 * time.Second)
+				c.wantYielding(1, true)
+			})
+		})
+	}
+}
+
 // Two founders have no majority. Whichever clock is wrong, its correction expires nothing.
 func TestOneOfTwoFoundersHasWrongClock(t *testing.T) {
 	for _, offset := range []time.Duration{twoDays, -twoDays} {

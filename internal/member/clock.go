@@ -92,6 +92,15 @@ func (c *Clock) Own() time.Time {
 	return own.Add(elapsed)
 }
 
+// agreed returns the cluster time, or the zero time while that is unknown or a guess.
+func (c *Clock) agreed() time.Time {
+	s := c.state.Load()
+	if s == nil || s.isGuess {
+		return time.Time{}
+	}
+	return s.cluster.Add(time.Since(c.began))
+}
+
 func (c *Clock) wallBy(s *clockState) uint64 {
 	origin, elapsed := c.read()
 	if s != nil && !s.isSole && !isNear(origin, s.cluster) {

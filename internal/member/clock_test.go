@@ -1,6 +1,8 @@
 package member
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -44,24 +46,48 @@ func TestClockVoteNext(t *testing.T) {
 	}
 }
 
-// The last change of the ring was at hour -10.
+// The members have saved hour -10.
 func TestClockVoteFirst(t *testing.T) {
 	for _, tt := range []struct {
 		name          string
+		majority      int
 		clocks, times []int
 		want          int
 	}{
-		{"nobody answers", []int{5}, nil, 5},
-		{"the majority decides", []int{-5, 0, 0}, []int{-5}, 0},
-		{"the other has kept the time", []int{-5, 0}, []int{0}, 0},
-		{"the other has kept the time despite its clock", []int{0, -5}, []int{0}, 0},
-		{"both have started", []int{5, 0}, nil, 0},
-		{"a clock was reset", []int{-50, 0}, nil, 0},
-		{"both were set back", []int{-50, -50}, nil, -50},
+		{"nobody answers", 2, []int{5}, nil, 5},
+		{"the majority decides", 2, []int{-5, 0, 0}, []int{-5}, 0},
+		{"the other has kept the time", 2, []int{-5, 0}, []int{0}, 0},
+		{"the other has kept the time despite its clock", 2, []int{0, -5}, []int{0}, 0},
+		{"both have started", 2, []int{5, 0}, nil, 0},
+		{"a clock was reset", 2, []int{-50, 0}, nil, 0},
+		{"both were set back", 2, []int{-50, -50}, nil, -50},
+		{"three of five have started", 3, []int{-5, 0, 0}, nil, 0},
 	} {
-		v := clockVote{majority: 2, own: hour(tt.clocks[0]), clocks: exactly(tt.clocks), times: exactly(tt.times)}
+		v := clockVote{majority: tt.majority, own: hour(tt.clocks[0]), clocks: exactly(tt.clocks), times: exactly(tt.times)}
 		if got := v.first(hour(-10)); !got.Equal(hour(tt.want)) {
 			t.Errorf("%s: got %s, want %s", tt.name, got, hour(tt.want))
+		}
+	}
+}
+
+func TestClockFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "time")
+	if err := (ClockFile{path: path}).save(hour(0)); err != nil {
+		t.Fatal(err)
+	}
+	const want = "2001-09-09T01:46:40Z\n"
+	if got, err := os.ReadFile(path); string(got) != want {
+		t.Errorf("got %q, %v, want %q", got, err, want)
+	}
+	if f, err := OpenClockFile(path); !f.saved.Equal(hour(0)) {
+		t.Errorf("got %s, %v, want %s", f.saved, err, hour(0))
+	}
+	for size := range int64(len(want) - 1) {
+		if err := os.WriteFile(path, []byte(want[:size]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := OpenClockFile(path); err == nil {
+			t.Errorf("%q is accepted", want[:size])
 		}
 	}
 }

@@ -24,12 +24,13 @@ func (i interval) nearest(t time.Time) time.Time {
 	return t
 }
 
-// clockVote decides the cluster time from the clocks of the ring. It is pure. All times are origins.
+// clockVote decides the cluster time from the clocks of the ring. It is pure. Clocks are origins.
 type clockVote struct {
 	majority int
 	own      time.Time  // this member's wall clock
 	clocks   []interval // of the members that have answered, and own if this member is on the ring
 	times    []interval // the cluster time at those other members that know it
+	saved    time.Time  // the latest time in the ClockFiles of these members; no origin
 }
 
 // bounds returns the interval in which the median of the ring's clocks lies, whatever the silent
@@ -90,8 +91,8 @@ func (v *clockVote) next(current time.Time) time.Time {
 }
 
 // first returns the cluster time for a member that has just started. If no majority decides, it
-// takes the time that the others have kept. If they have just started too, it takes the earliest
-// clock, which expires nothing early. But it ignores clocks that show less than passed.
+// takes the time that the others have kept. If they have just started too, it takes the median of
+// the clocks that have reached passed. Of two, that is the earlier, which expires no stored key early.
 func (v *clockVote) first(passed time.Time) time.Time {
 	candidates := v.times
 	if len(candidates) == 0 {
@@ -103,6 +104,6 @@ func (v *clockVote) first(passed time.Time) time.Time {
 	if len(candidates) == 0 {
 		return v.own
 	}
-	earliest := slices.MinFunc(candidates, byLatest)
-	return v.next(earliest.nearest(v.own))
+	median := slices.SortedFunc(slices.Values(candidates), byLatest)[(len(candidates)-1)/2]
+	return v.next(median.nearest(v.own))
 }

@@ -41,6 +41,7 @@ type Config struct {
 	Revoked     *pki.Revoked
 	Logger      hclog.Logger
 	OwnClock    machine.Clock // nil: time.Now
+	ClockFile   ClockFile
 }
 
 // StartNumber returns the random ID that distinguishes this process from earlier starts of the

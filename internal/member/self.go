@@ -39,6 +39,7 @@ var (
 //	reachability.watchStore       Start       the end of ctx
 //	timekeeper.run                Start       the end of ctx
 //	timekeeper.sampleClocks       Start       the end of ctx
+//	timekeeper.saveClock          Start       the end of ctx
 //	lifecycle.run                 Start       a final verdict, or the end of ctx
 //	pins.run                      Start       the end of ctx
 //	trial.runTrial                Start       the end of ctx
@@ -123,6 +124,7 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 	s.wg.Go(s.reachability.watchStore)
 	s.wg.Go(s.timekeeper.run)
 	s.wg.Go(s.sampleClocks)
+	s.wg.Go(s.saveClock)
 	s.wg.Go(s.logReady)
 	s.wg.Go(s.archive.run)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/peer"
 	"chainmail/internal/status"
@@ -34,12 +35,14 @@ type clockQuery struct {
 type clockAnswer struct {
 	Own     time.Time `json:"own"`     // on the member's wall clock
 	Cluster time.Time `json:"cluster"` // zero if it does not know the cluster time
+	Saved   time.Time `json:"saved"`   // in its ClockFile at its start; zero if it had none
 }
 
-// clockReading is a clockAnswer as origins.
+// clockReading is a clockAnswer with its clocks as origins.
 type clockReading struct {
 	own     interval
 	cluster *interval
+	saved   time.Time
 }
 
 // timekeeper compares this member's wall clock with those of the ring, and sets its Clock.
@@ -99,16 +102,21 @@ func (k *timekeeper) compare(p *membership.Placement) {
 	}
 }
 
-// passedTime returns the origin of a time that the cluster is known to have reached, or the zero time.
+// passedTime returns the origin of a time that each right clock has reached.
 func (k *timekeeper) passedTime(p *membership.Placement, v *clockVote) time.Time {
-	if n := len(p.History); n > 0 {
-		return time.UnixMilli(p.History[n-1].StartedAt).Add(-time.Since(k.Clock.began))
-	}
-	if self, _ := p.Member(k.ID); len(k.Starts) == 1 && !self.Refilling && membership.In(p.Base, k.ID) {
+	passed := v.saved
+	self, _ := p.Member(k.ID)
+	isFounder := len(k.Starts) == 1 && !self.Refilling && membership.In(p.Base, k.ID)
+	switch n := len(p.History); {
+	case !passed.IsZero():
+	case n > 0: // members of 0.1.0 have saved no time
+		passed = time.UnixMilli(p.History[n-1].StartedAt)
+	case isFounder:
 		// A new cluster has nothing to expire yet. With the latest clock, it stores no time that is early.
 		return slices.MaxFunc(v.clocks, byLatest).earliest
 	}
-	return time.Time{}
+	// A right clock may be a little behind. It must not lose against one that is days ahead.
+	return passed.Add(-admin.MaxClockOffset - time.Since(k.Clock.began))
 }
 
 // confirm returns how far the cluster time moves from current towards next. A jump needs a second
@@ -130,6 +138,7 @@ func (k *timekeeper) confirm(p *membership.Placement, current, next time.Time) t
 // that none has answered.
 func (k *timekeeper) vote(p *membership.Placement, q clockQuery) (v clockVote, isAlone bool) {
 	v.own, _ = k.Clock.read()
+	v.saved = k.ClockFile.saved
 	var others []membership.Member
 	voters := 0
 	for _, x := range p.Base {
@@ -161,6 +170,9 @@ func (k *timekeeper) vote(p *membership.Placement, q clockQuery) (v clockVote, i
 		if r.cluster != nil {
 			v.times = append(v.times, *r.cluster)
 		}
+		if r.saved.After(v.saved) {
+			v.saved = r.saved
+		}
 		if v.isDecided() {
 			break
 		}
@@ -176,7 +188,7 @@ func (k *timekeeper) ask(ctx context.Context, m membership.Member, q clockQuery)
 		received := time.Since(k.Clock.began)
 		if err == nil {
 			originOf := func(t time.Time) interval { return interval{t.Add(-received), t.Add(-sent)} }
-			r := &clockReading{own: originOf(a.Own)}
+			r := &clockReading{own: originOf(a.Own), saved: a.Saved}
 			if !a.Cluster.IsZero() {
 				r.cluster = new(originOf(a.Cluster))
 			}
@@ -201,12 +213,7 @@ func (k *timekeeper) answer(_ context.Context, q clockQuery) (clockAnswer, error
 	if q.HasMoved {
 		k.Clock.wantComparison()
 	}
-	own, elapsed := k.Clock.read()
-	a := clockAnswer{Own: own.Add(elapsed)}
-	if s := k.Clock.state.Load(); s != nil && !s.isGuess {
-		a.Cluster = s.cluster.Add(elapsed)
-	}
-	return a, nil
+	return clockAnswer{Own: k.Clock.Own(), Cluster: k.Clock.agreed(), Saved: k.ClockFile.saved}, nil
 }
 
 // sampleClocks reads the clocks of the other members in turn, until the member stops. While all
