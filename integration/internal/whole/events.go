@@ -391,9 +391,14 @@ func (w injector) injectDiskFault(e Event) {
 	}()
 	w.wg.Go(w.probe)
 	if e.What == Hang {
-		d.hang(true)
+		// Nobody can notice the fault before the first write, which is late if no cluster has formed yet.
+		d.hang(func() {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.allowDelay(diskHangDelay)
+		})
 		time.Sleep(e.Lasts)
-		d.hang(false)
+		d.release()
 	} else {
 		d.fail(errDisk)
 		time.Sleep(30 * time.Second)

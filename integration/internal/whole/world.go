@@ -325,7 +325,7 @@ func (w *world) endProcess(i int) {
 	w.noteLostMajorities()
 	w.noteSoleReplicas(m)
 	if m.disk != nil {
-		m.disk.hang(false) // the kernel ends what a dead process waits for
+		m.disk.release() // the kernel ends what a dead process waits for
 	}
 	w.net.Kill(m.host)
 	time.Sleep(time.Nanosecond) // virtual time passes only when the goroutines that waited for the disk have released it
@@ -440,6 +440,7 @@ type disk struct {
 
 	mu     sync.Mutex
 	free   chan struct{} // closed while it does not hang
+	onHang func()        // called for the first write that hangs, and then nil
 	broken error
 }
 
@@ -449,18 +450,26 @@ func newDisk() *disk {
 	return d
 }
 
-func (d *disk) hang(on bool) {
+// hang lets writes wait until release. The first of them calls onHang.
+func (d *disk) hang(onHang func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	select {
 	case <-d.free:
-		if on {
-			d.free = make(chan struct{})
-		}
+		d.free = make(chan struct{})
+		d.onHang = onHang
 	default:
-		if !on {
-			close(d.free)
-		}
+	}
+}
+
+func (d *disk) release() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	select {
+	case <-d.free:
+	default:
+		close(d.free)
+		d.onHang = nil
 	}
 }
 
@@ -470,8 +479,12 @@ func (d *disk) Write(file string, write func() error) error {
 		return write()
 	}
 	d.mu.Lock()
-	free, broken := d.free, d.broken
+	free, broken, onHang := d.free, d.broken, d.onHang
+	d.onHang = nil
 	d.mu.Unlock()
+	if onHang != nil {
+		onHang()
+	}
 	<-free
 	if broken != nil {
 		return broken
