@@ -9,6 +9,8 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/coordinator"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
@@ -148,6 +150,7 @@ func (c *cashier) restoreEverything() {
 	if c.w.script.Workers == 0 {
 		return
 	}
+	c.w.giveUpKeptKeys()
 	c.takeKiosk("last")
 	n := pick(c.rnd, c.w.running()...).node
 	do := func(what string, try func(context.Context) error) bool { return c.w.retry(what, healTimeout, try) }
@@ -175,4 +178,20 @@ func (c *cashier) restoreEverything() {
 	}
 	do("resume delivery", n.Admin().Messages().Resume)
 	sellUpTo(kioskOrders)
+}
+
+// giveUpKeptKeys declares the dead members lost that have the only copies of some keys. Until then, a snapshot of
+// everything rightly fails.
+func (w *world) giveUpKeptKeys() {
+	w.operate("declare lost", func(ctx context.Context, c *coordinator.Coordinator) error {
+		var q admin.LossRequest
+		for _, k := range c.Placement().Kept {
+			q.Members = append(q.Members, k.Member)
+		}
+		if len(q.Members) == 0 {
+			return nil
+		}
+		_, err := c.DeclareLost(ctx, q)
+		return err
+	})
 }
