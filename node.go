@@ -162,7 +162,8 @@ func (n *Node) Err() error { return n.parts.self.Err() }
 // first fill its copies from the other members. To take a member off the ring, use Leave.
 //
 // Calls that begin after Close fail with rpc.ErrClosed. Calls that are already running here can finish
-// if they take less than a second.
+// if they take less than a second. The function of a workflow's step that ignores its context is left
+// running. Compensations wait for it for 5 minutes, so end the process by then, or start the member in it again.
 //
 // Close returns within 5 seconds, and may be called again. If a disk hangs, Close returns after 10
 // seconds with an error, and the goroutines that hang remain. The process should then end.

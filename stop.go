@@ -26,6 +26,7 @@ func (n *parts) close(orderly bool) error {
 	go func() {
 		if orderly && n.self != nil {
 			n.self.Yield() // on the leader, this waits for a write to Raft's log, which may hang
+			n.self.AnnounceAttempts()
 		}
 		n.stop()
 		done <- n.closeParts(orderly)

@@ -75,6 +75,35 @@ func (t *turn) noteAbandoned(name string) {
 	}
 }
 
+func (s *state) abandonedMembers() (members []string) {
+	for member := range s.Abandoned.All() {
+		members = append(members, member)
+	}
+	return members
+}
+
+// inheritAttempts adds the attempts that may still run to a state that a restore puts in the place
+// of replaced. The snapshot does not know those that have begun after it.
+func (s *state) inheritAttempts(replaced *state) {
+	if s.Run.Nonce != replaced.Run.Nonce || s.Run.Status.HasEnded() {
+		return
+	}
+	inherit := func(member, name string) {
+		if member != "" && !s.Abandoned.Has(member) { // there is no member before upgrade.AbandonedAttempts
+			s.Abandoned.Set(member, name)
+		}
+	}
+	for member, name := range replaced.Abandoned.All() {
+		inherit(member, name)
+	}
+	for name, x := range replaced.Steps.All() {
+		isGivenUp := x.Attempts > 0 && x.Status == Failed && x.Result.Code == protocol.AppUnknown // by Terminate
+		if isForwardStep(name) && (x.Status == Running || isGivenUp) {
+			inherit(replaced.Run.Member, name)
+		}
+	}
+}
+
 // updateAbandoned stores the step that each member has reported as running, where "" means none.
 func (s *state) updateAbandoned(reports map[string]string) {
 	for member, name := range reports {
@@ -131,4 +160,20 @@ func (x *execution) watchAbandoned(last *round) map[string]string {
 			return nil
 		}
 	}
+}
+
+// awaitEarlier returns once the attempts before a have ended. Only an attempt after that can tell
+// whether they have taken effect.
+func (x *execution) awaitEarlier(a *attempt) {
+	for _, member := range a.earlier {
+		for i := 0; ; i++ {
+			if name, err := x.host.Peers().AskAttempt(x.ctx, member, a.nonce); err == nil && name == "" {
+				break
+			}
+			if !syncx.Sleep(x.ctx, abandonedBackoff.Delay(i)) {
+				return
+			}
+		}
+	}
+	a.hasWaited = !a.hasTimedOut
 }

@@ -2,6 +2,7 @@ package workflow_test
 
 import (
 	"context"
+	"errors"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -77,6 +78,20 @@ func TestCompensationWaitsForARunningAttempt(t *testing.T) {
 			}
 			awaitRetry(t, c, w)
 		}},
+		"closed": {three, workflow.Retry{}, func(t *testing.T, c cluster, w *flow, owner int) {
+			c.Stop(owner)
+			awaitRetry(t, c, w)
+		}},
+		"closed and started in the same process": {chainmailtest.Options{Members: 1, Durable: true}, workflow.Retry{},
+			func(t *testing.T, c cluster, w *flow, owner int) {
+				c.Stop(owner)
+				c.Restart(owner)
+				awaitRetry(t, c, w)
+			}},
+		"left": {three, workflow.Retry{}, func(t *testing.T, c cluster, w *flow, owner int) {
+			c.Change(1, owner)
+			awaitRetry(t, c, w)
+		}},
 		"cut off": {three, workflow.Retry{}, func(t *testing.T, c cluster, w *flow, owner int) {
 			c.Partition([]int{owner}, others(owner))
 			awaitRetry(t, c.Node(others(owner)[0]), w)
@@ -99,6 +114,56 @@ func TestCompensationWaitsForARunningAttempt(t *testing.T) {
 				}
 				close(release)
 				c.Heal()
+				result(t, c, w, "1")
+				want(t, "steps", world.String(), "charge refund")
+			}, w)
+		})
+	}
+}
+
+// The member stays away, but its attempt has returned when its context ended.
+func TestCloseDoesNotDelayACompensation(t *testing.T) {
+	var hasBegun atomic.Bool
+	w := chargingOrder(func(ctx context.Context) (string, error) {
+		hasBegun.Store(true)
+		<-ctx.Done()
+		return "", ctx.Err()
+	}, workflow.Retry{})
+	run(t, three, func(t *testing.T, c cluster, world *world) {
+		c.Stop(startOrder(t, c, w, &hasBegun))
+		must(0, w.Cancel(t.Context(), c, "1"))
+		time.Sleep(20 * time.Second)
+		want(t, "steps", world.String(), "refund")
+	}, w)
+}
+
+// The snapshot is older than the attempt, which runs on a former owner.
+func TestRestoredRunWaitsForARunningAttempt(t *testing.T) {
+	for _, name := range []string{"running", "moved", "terminated"} {
+		t.Run(name, func(t *testing.T) {
+			var release chan struct{}
+			var hasBegun atomic.Bool
+			w := workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
+				workflow.Sleep(ctx, "first", time.Second)
+				must(workflow.Step(ctx, "charge", hang(&release, &hasBegun), undoVisit.With("refund")))
+				workflow.Sleep(ctx, "pack", time.Minute)
+				return "", errDeclined
+			}, options)
+			run(t, one, func(t *testing.T, c cluster, world *world) {
+				release = make(chan struct{})
+				must(0, w.Start(t.Context(), c, "1", ""))
+				saved := must(member.Of(c.Any()).List(t.Context(), raw.ListQuery{Type: "order", Limit: 1, Backup: true})).Items[0]
+				testenv.Eventually(t, "the step has begun", hasBegun.Load)
+				for name == "moved" && c.Owner("order", "1") == 0 {
+					c.Add(1)
+				}
+				if name == "terminated" {
+					must(0, w.Terminate(t.Context(), c, "1"))
+				}
+				must(member.Of(c.Any()).Restore(t.Context(), "order", "1", saved.Pages, true))
+				time.Sleep(70 * time.Second)
+				awaitWait(t, c, w, "1", "compensations wait")
+				close(release)
 				result(t, c, w, "1")
 				want(t, "steps", world.String(), "charge refund")
 			}, w)
@@ -278,6 +343,36 @@ func TestCancelLearnsTheOutcomeOfAnAbandonedAttempt(t *testing.T) {
 				wantStatus(t, c, w, "1", workflow.Succeeded, "")
 				want(t, "steps", world.String(), "pay")
 			}, w, trucks)
+		})
+	}
+}
+
+// The carrier refuses a StepID while it works on the first request, which has timed out.
+func TestCancelLearnsTheOutcomeAfterARefusedRepeat(t *testing.T) {
+	for status, ships := range map[workflow.Status]bool{workflow.Succeeded: true, workflow.Canceled: false} {
+		t.Run(string(status), func(t *testing.T) {
+			var hasBegun, hasShipped atomic.Bool
+			w := workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
+				must(visit(ctx, "pay", undoVisit.With("refund")))
+				return workflow.Step(ctx, "ship", func(context.Context) (string, error) {
+					if !hasBegun.Swap(true) {
+						time.Sleep(3 * time.Minute)
+						hasShipped.Store(ships)
+					}
+					if !hasShipped.Load() {
+						return "", errors.New("try again")
+					}
+					return "", nil
+				}, workflow.Retry{Timeout: time.Second, FirstPause: time.Minute})
+			}, options)
+			run(t, one, func(t *testing.T, c cluster, world *world) {
+				startOrder(t, c, w, &hasBegun)
+				awaitWait(t, c, w, "1", "Timeout")
+				must(0, w.Cancel(t.Context(), c, "1"))
+				result(t, c, w, "1")
+				wantStatus(t, c, w, "1", status, "")
+				want(t, "is refunded", world.String() == "pay refund", !ships)
+			}, w)
 		})
 	}
 }

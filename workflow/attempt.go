@@ -24,10 +24,13 @@ type attempt struct {
 	// isAwaited is set once the run would wait for the function anyway. Its result then counts even
 	// after the timeout.
 	isAwaited atomic.Bool
+	// earlier has the members on which an earlier attempt of the step may run when this one begins.
+	earlier []string
 
 	// These are set once it has returned or timed out.
 	result      result
 	hasTimedOut bool // the function may still be running
+	hasWaited   bool // see execution.awaitEarlier
 }
 
 func stepID(h *host.Turn, nonce uint64, name string) string {
@@ -87,6 +90,12 @@ func (a *attempt) call(ctx context.Context, h *host.Turn) result {
 	return result{Value: encoded}
 }
 
+// leavesDoubt reports whether the step may take effect although a has failed. A service may refuse
+// a StepID while it still works on an earlier request with it. An error in Options.Errors is an answer.
+func (a *attempt) leavesDoubt() bool {
+	return a.result.Code < protocol.AppListed && (a.hasTimedOut || len(a.earlier) > 0)
+}
+
 // stepOf returns the step of an attempt, and reports whether it still waits for that attempt.
 func (s *state) stepOf(a *attempt) (step, bool) {
 	x, _ := s.Steps.Get(a.name)
@@ -117,6 +126,9 @@ func (t *turn) beginAttempt(r *request, s step) (*attempt, *fault) {
 	t.putStep(r.name, s)
 	a := &attempt{request: r, nonce: t.Run.Nonce, count: s.Attempts, metadata: t.Metadata, end: func() {}}
 	a.isAwaited.Store(s.IsCanceled)
+	if s.Attempts > 1 && isForwardStep(r.name) {
+		a.earlier = t.abandonedMembers()
+	}
 	if isForwardStep(r.name) {
 		// This comes before the commit, because a new owner may ask for the attempt right after that.
 		a.end = t.host.BeginAttempt(a.nonce, a.name)
@@ -140,6 +152,8 @@ func (t *turn) endAttempt(a *attempt) *fault {
 			return resultIsLost(a.name, stored)
 		}
 		return nil
+	case s.IsCanceled && a.leavesDoubt() && t.needsOutcome(a.name) && !t.Run.HasOutcome:
+		return nil // it stays Running without an attempt, so onAttemptLost repeats it
 	case s.IsCanceled:
 		// This comes after success, because a step that has taken effect must be recorded as that.
 		t.endStep(a.name, s, ownFailure(codeCanceled))

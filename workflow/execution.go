@@ -35,6 +35,7 @@ type execution struct {
 	returned []*attempt          // their results are not committed yet
 	results  chan *attempt
 	reports  map[string]string // of watchAbandoned; they are not committed yet
+	waited   map[string]bool   // the steps for which awaitEarlier has returned
 	hasBegun bool              // a round was committed
 }
 
@@ -69,7 +70,8 @@ const (
 func (d *definition) execute(ctx context.Context) error {
 	ctx, done := context.WithCancel(ctx)
 	defer done()
-	x := &execution{def: d, host: host.Current(ctx), ctx: ctx, running: map[string]*attempt{}, results: make(chan *attempt)}
+	x := &execution{def: d, host: host.Current(ctx), ctx: ctx, running: map[string]*attempt{}, results: make(chan *attempt),
+		waited: map[string]bool{}}
 	for _, dependency := range x.host.Dependencies() {
 		if o, ok := dependency.(host.StepObserver); ok {
 			x.observer = o
@@ -277,9 +279,15 @@ func (x *execution) start(a *attempt) {
 	ctx, cancel := context.WithCancel(x.ctx)
 	a.cancel = cancel
 	x.running[a.name] = a
+	if x.waited[a.name] {
+		a.earlier = nil
+	}
 	go func() {
 		a.result = a.run(ctx, x.host)
 		cancel()
+		if a.result.Code != 0 && a.isAwaited.Load() && a.leavesDoubt() {
+			x.awaitEarlier(a)
+		}
 		if x.observer != nil && isCompensation(a.name) { // a replay reports the other steps
 			x.observer.AfterStep(x.host.Member(), stepID(x.host, a.nonce, a.name))
 		}
@@ -330,6 +338,9 @@ func (x *execution) onResult(a *attempt, sequence uint64) {
 	}
 	delete(x.running, a.name)
 	x.returned = append(x.returned, a)
+	if a.hasWaited {
+		x.waited[a.name] = true
+	}
 	// The branch continues at once, so that one commit ends this step and begins the next. See
 	// replay.isOutOfOrder for the case that another step ends before that commit.
 	if x.replay != nil && a.result.Code == 0 {

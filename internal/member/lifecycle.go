@@ -25,6 +25,7 @@ type lifecycle struct {
 	peers     *reachability
 	trial     *trial
 	pins      *pins
+	announced announcedAttempts         // of other members that have stopped or left
 	process   membership.Process        // only run uses it after Start
 	answer    coordinator.VerdictAnswer // the last result of askOthers; only run uses it
 	nonces    atomic.Pointer[[]uint64]  // written to the store since this start, oldest first; never nil
@@ -38,6 +39,7 @@ func newLifecycle(k *clusterView, s *sender, peers *reachability, t *trial) *lif
 		nonceLock: make(chan struct{}, 1), newNonce: make(chan struct{}, 1),
 		process: membership.Process{ID: k.ID, Incarnation: k.Incarnation, Start: k.StartNumber(), Starts: k.Starts}}
 	l.nonces.Store(new([]uint64))
+	requestLeftAttempts.Handle(&k.mux, l.announced.add)
 	return l
 }
 
@@ -301,6 +303,7 @@ func (l *lifecycle) finish(verdict membership.Verdict) {
 // process ends. If the leader does not hear that, it finds the member down a little later.
 func (l *lifecycle) signOff() {
 	l.linger()
+	l.AnnounceAttempts()
 	if l.OnRemoved != nil {
 		l.OnRemoved(l.ctx)
 	}

@@ -59,7 +59,7 @@ type Host struct {
 	lastJob atomic.Uint64
 
 	activations sync.Map // ID -> *activation
-	attempts    attempts
+	attempts    *attempts
 
 	// Only Close locks closing exclusively. It keeps goroutines from starting afterwards.
 	closing sync.RWMutex
@@ -127,6 +127,7 @@ func New(cfg Config) *Host {
 	}
 	h.lastJob.Store(rand.Uint64()) // random, so that a delayed message from a former owner matches no job here
 	h.process.Store(rand.Uint64())
+	h.attempts = new(attempts)
 	h.keys = newKeyPatterns(h.typeNames())
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	return h
@@ -358,7 +359,13 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 			return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Skipped)}}
 		}
 	}
-	x := h.replaceState(e, func() *protocol.Executed { return kinds.RunRestore(e, version, h.Now()) })
+	x := h.replaceState(e, func() *protocol.Executed {
+		x := kinds.RunRestore(e, version, h.Now())
+		if d != nil && d.OnRestore != nil && len(x.Changes) > 0 && e.State.HasState() {
+			x.Changes = append(x.Changes, d.amendRestore(e.State, x.Changes)...)
+		}
+		return x
+	})
 	h.addChangeMessages(e, x)
 	hasIndexes := d != nil && len(d.indexes) > 0
 	if hasIndexes && len(x.Changes) > 0 {
@@ -367,6 +374,26 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(protocol.Result))
 	}
 	return x
+}
+
+// amendRestore returns what OnRestore adds to the changes of a restore.
+func (d *Type) amendRestore(before protocol.Pages, changes []protocol.Change) []protocol.Change {
+	// A state that cannot be decoded must not fail the restore, which may be its repair.
+	defer func() { _ = recover() }()
+	pages := map[string][]byte{}
+	for _, c := range changes {
+		if !c.Delete {
+			pages[c.Name] = c.Data
+		}
+	}
+	restored, err := d.load(pagesFrom(pages))
+	replaced, replacedErr := d.load(before)
+	if err != nil || replacedErr != nil {
+		return nil
+	}
+	d.OnRestore(restored.ptr.Interface(), replaced.ptr.Interface())
+	added, _ := restored.takeChanges(nil)
+	return added
 }
 
 // replaceState runs an operator's write, which bypasses the actor, at most once.

@@ -44,6 +44,9 @@ type Type struct {
 	Events  []string // the arguments that Turn.Count takes
 	// CheckDelete returns the reason why an operator must not delete a key, or nil. It may be nil.
 	CheckDelete func(state any) error
+	// OnRestore may add entries to the containers of a state that a restore puts in the place of
+	// another. It may be nil.
+	OnRestore func(state, replaced any)
 
 	// Package topic sets these fields.
 	Topic   any   // its own definition, for the HTTP API
