@@ -106,6 +106,38 @@ func TestDroppedFindsExactlyTheSetFields(t *testing.T) {
 	}
 }
 
+func TestDroppedFindsTheSetElementsOfALongerArray(t *testing.T) {
+	type short struct {
+		Lines  [1]oldLine
+		Counts [][1]int
+		Limits [1]*int
+		ID     [1]byte
+	}
+	type long struct {
+		Lines  [2]newLine
+		Counts [][3]int
+		Limits [2]*int
+		ID     [3]byte
+	}
+	for want, sent := range map[string]long{
+		"":            {[2]newLine{{Price: 1}}, [][3]int{{1}}, [2]*int{new(0)}, [3]byte{1}},
+		"Lines[1]":    {Lines: [2]newLine{1: {IsFree: true}}},
+		"Counts[][2]": {Counts: [][3]int{{}, {2: 1}}},
+		"Limits[1]":   {Limits: [2]*int{1: new(0)}},
+		"ID[2]":       {ID: [3]byte{2: 1}},
+	} {
+		for _, c := range []Codec{CBOR, JSON} {
+			body := encodeMessage(t, c, sent)
+			if got := messageFor[short](c).Dropped(body, nil, nil); got != want {
+				t.Errorf("%T: got the element %q, want %q", c, got, want)
+			}
+			if got := messageFor[long](c).Dropped(body, nil, nil); got != "" {
+				t.Errorf("%T: got the element %q with the same type, want none", c, got)
+			}
+		}
+	}
+}
+
 func TestDroppedFindsUnknownFieldsOfProtobuf(t *testing.T) {
 	inner := structpb.NewBoolValue(true)
 	list := &structpb.ListValue{Values: []*structpb.Value{structpb.NewNullValue(), inner}}

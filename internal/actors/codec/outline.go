@@ -6,16 +6,18 @@ import (
 	"encoding/json"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/fxamacker/cbor/v2"
 )
 
-// An outline tells where the encoding of a type has fields of structs. It is nil for a type without any,
-// and for one that encodes itself. It is immutable.
+// An outline tells where the encoding of a type has fields of structs. It is nil for a type without any
+// struct or array, and for one that encodes itself. It is immutable.
 type outline struct {
 	syntax syntax
-	elem   *outline                 // of a list or a map
+	elem   *outline // of a list or a map
+	array  *arrayOutline
 	fields map[string]*fieldOutline // of a struct, by their encoded names
 	// folded has the fields by their names in lower case. It lacks some if two differ only in case.
 	folded map[string]*fieldOutline
@@ -27,6 +29,36 @@ type fieldOutline struct {
 	isStruct   bool   // and no pointer, so it is set if one of its own fields is
 	isNillable bool   // its zero value is nil
 	zero       []byte // the encoding of its zero value; nil if it is not known
+}
+
+// arrayOutline describes a Go array. Decoders drop the elements beyond its length.
+type arrayOutline struct {
+	length int
+	zero   []byte // the encoding of a zero element; nil if it is not known
+}
+
+// isSet reports whether b encodes an element other than the zero value.
+func (a *arrayOutline) isSet(s syntax, b []byte) bool {
+	if string(a.zero) == s.null() { // a pointer to 0 would look unset
+		return string(b) != s.null()
+	}
+	return !bytes.Equal(b, a.zero) && !looksUnset(s, b)
+}
+
+// droppedByte returns the index of a byte that is not 0 and that a decoder drops from the scalar b, or -1.
+func (a *arrayOutline) droppedByte(s syntax, b []byte) int {
+	if a == nil || s != (cborSyntax{}) {
+		return -1
+	}
+	b = unmarked(s, b)
+	if major, n, size := cborHead(b); major == cborBytes && b[0]&0x1f != cborIndefinite {
+		for i := a.length; i < int(n); i++ {
+			if b[size+i] != 0 {
+				return i
+			}
+		}
+	}
+	return -1
 }
 
 // outlineBuilder makes the outlines of a type, which may contain itself.
@@ -56,10 +88,16 @@ func (b *outlineBuilder) build(t reflect.Type) *outline {
 	switch t.Kind() {
 	case reflect.Struct:
 		b.addFields(o, t)
-	case reflect.Slice, reflect.Array, reflect.Map:
+	case reflect.Array:
+		o.array = &arrayOutline{length: t.Len()}
+		if _, items := split(o.syntax, b.encodeZero(t)); len(items) > 0 {
+			o.array.zero = items[0]
+		}
+		fallthrough
+	case reflect.Slice, reflect.Map:
 		o.elem = b.build(t.Elem())
 	}
-	if o.fields == nil && o.elem == nil {
+	if o.fields == nil && o.elem == nil && o.array == nil {
 		b.outlines[t] = nil
 	}
 	return b.outlines[t]
@@ -89,8 +127,8 @@ func (b *outlineBuilder) addFields(o *outline, t reflect.Type) {
 	}
 }
 
-// encodeZero returns the encoding of the zero value of a struct. It returns null if that fails, and
-// if the struct decodes itself, because it may then give a field that is left out a default.
+// encodeZero returns the encoding of the zero value of a struct or an array. It returns null if that fails,
+// and if the struct decodes itself, because it may then give a field that is left out a default.
 func (b *outlineBuilder) encodeZero(t reflect.Type) (zero []byte) {
 	zero = []byte(syntaxOf(b.codec).null())
 	if implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[cbor.Unmarshaler]()) {
@@ -176,7 +214,8 @@ func (o *outline) field(key []byte) *fieldOutline {
 }
 
 // dropped returns the path of a set field in b that the type lacks, such as "Items[].Price", or "". It
-// ignores those for which isRetired, unless nil, returns true.
+// ignores those for which isRetired, unless nil, returns true. For an element that an array has no room
+// for, the path ends with its index.
 func (o *outline) dropped(b []byte, isRetired func(path string) bool) string {
 	if o == nil {
 		return ""
@@ -192,11 +231,21 @@ func (o *outline) droppedInFirst(b, at []byte, isRetired func(string) bool) (pat
 	s := o.syntax
 	form, c := s.enter(b)
 	if form == scalarForm {
+		if i := o.array.droppedByte(s, b); i >= 0 {
+			return indexPath(at, i), nil
+		}
 		return "", b[s.size(b):]
 	}
 	for isItem := false; path == ""; {
 		if c, isItem = s.step(c); !isItem {
 			break
+		}
+		if index := c.index - 1; o.array != nil && index >= o.array.length {
+			var value []byte
+			if value, c.rest = cut(s, c.rest); o.array.isSet(s, value) {
+				path = indexPath(at, index)
+			}
+			continue
 		}
 		var key []byte
 		if form == objectForm {
@@ -227,6 +276,8 @@ func (o *outline) droppedInFirst(b, at []byte, isRetired func(string) bool) (pat
 	}
 	return path, c.rest
 }
+
+func indexPath(at []byte, index int) string { return string(at) + "[" + strconv.Itoa(index) + "]" }
 
 func appendName(path, name []byte) []byte {
 	if len(path) > 0 {

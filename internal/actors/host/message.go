@@ -95,8 +95,9 @@ func (m *Method) IsSameMessage(a, b []byte) bool {
 // mayBeKnown reports whether another member may have the field at a path of m's message, which this
 // program lacks.
 func (m *Method) mayBeKnown(p *membership.Placement, path string) bool {
-	if codec.EncodesNatively(m.d.Codec, m.Message) || strings.Count(path, ".") >= maxShapeDepth {
-		return true // members do not register such a field
+	isElement := strings.HasSuffix(path, "]")
+	if codec.EncodesNatively(m.d.Codec, m.Message) || strings.Count(path, ".") >= maxShapeDepth || isElement {
+		return true // members do not register such a field, or the length of an array
 	}
 	own := m.d.fieldsOf(membership.OfMessage+m.Name, m.Message)
 	// The paths are not compared, because a type that contains itself is registered only once.
