@@ -142,6 +142,43 @@ func TestOwnerRunsNoCallWithFieldThatItLacks(t *testing.T) {
 	})
 }
 
+// quoting returns a program in which a till asks another for a payment, and takes it when the answer comes.
+func quoting[P interface{ cost() int }](answer P) (
+	[]actor.Registered, *actor.Method[string, actor.None], *actor.Method[actor.None, till]) {
+	tills := actor.NewType("till", actor.Options[till]{})
+	quote := actor.Handle(tills, "quote", func(context.Context, *till, actor.None) (P, error) { return answer, nil })
+	pay := actor.Handle(tills, "pay", func(_ context.Context, s *till, m P) (actor.None, error) {
+		s.Taken += m.cost()
+		s.Payments++
+		return actor.None{}, nil
+	})
+	return []actor.Registered{tills}, actor.Handle(tills, "ask", func(ctx context.Context, _ *till, key string) (actor.None, error) {
+		return actor.None{}, actor.Send(ctx, quote, key, actor.None{}, actor.ReplyTo(pay))
+	}), actor.Getter(tills)
+}
+
+func TestReplyWaitsForItsField(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		before, _, _ := quoting(oldPayment{100})
+		after, ask, get := quoting(dryRun)
+		c := newTillCluster(t, before)
+		c.deploy(after, 0)
+		keys := map[int]string{} // by their owners
+		for i := 0; len(keys) < 3; i++ {
+			keys[c.Owner("till", fmt.Sprint(i))] = fmt.Sprint(i)
+		}
+		if _, err := ask.Ask(t.Context(), c, keys[1], keys[0]); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second)
+		c.deploy(after, 1, 2)
+		testenv.Eventually(t, "the answer has run as a dry run", func() bool {
+			s, _ := get.Ask(t.Context(), c, keys[1], actor.None{})
+			return s == till{Payments: 1}
+		})
+	})
+}
+
 // storeDryRuns leaves a dry run in a reminder, a delayed message, an event, an input and a signal.
 func storeDryRuns(t *testing.T, c actor.Asker, p *tillProgram[newPayment]) {
 	ctx, plain := t.Context(), newPayment{Amount: 1}

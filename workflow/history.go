@@ -9,6 +9,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 )
 
@@ -19,6 +20,7 @@ type request struct {
 	name string
 	step step // its entry in the history, before it begins
 	stepOptions
+	fields *codec.Message // of its result; nil for a wait or a compensation
 
 	body      string // the message of a Call or a Child
 	checksums checksums

@@ -13,7 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 )
 
@@ -327,17 +326,6 @@ func (x *replay) encodeOrPause(what string, v any) string {
 		x.pause("%s cannot be stored: %v", what, err)
 	}
 	return encoded
-}
-
-// decodeOrPause decodes the result of the named step into v, with the codec of the actor type d.
-func (x *replay) decodeOrPause(d *host.Type, name, encoded string, v any) {
-	decode := d.Decode
-	if d.Codec == codec.CBOR { // no member registers the result of a Step, or the output of a Child
-		decode = codec.DecodeUnregistered
-	}
-	if err := decode([]byte(encoded), v); err != nil {
-		x.pause("the result of step %q: %v; restore its type, or give the step a new name", name, err)
-	}
 }
 
 // enter marks the passage from the application's workflow code into this package, and x.leave the

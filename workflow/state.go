@@ -247,6 +247,8 @@ type step struct {
 
 	Attempts int `json:"Attempts,omitempty"` // of a Step: those begun, and those that have failed
 	Failures int `json:"Failures,omitempty"`
+	// Writer is the host.Turn.StartNumber of the process that has encoded the result of a Step, if that has fields.
+	Writer uint64 `json:"Writer,omitempty"`
 
 	// These belong to an Await or a First.
 	Signals      string `json:"Signals,omitempty"`   // the names that it waits for, separated by blanks

@@ -39,6 +39,7 @@ func Step[T any](ctx Context, name string, f func(ctx context.Context) (T, error
 		ctx.x.pause("the result of step %q cannot be stored: %v", name, err)
 	}
 	r := &request{name: name, step: step{Kind: KindStep}, stepOptions: collectOptions(opts)}
+	r.fields = fieldsOf(reflect.TypeFor[*T]())
 	r.function = func(ctx context.Context) (any, error) {
 		v, err := f(ctx)
 		return &v, err
@@ -151,6 +152,10 @@ func call[Req, Resp any](x *replay, name string, target Target[Req], key string,
 		x.pause("the message of step %q: %v", name, err)
 	}
 	r := &request{name: name, step: messageStep(target, key), body: string(q.Body)}
+	r.fields = methodOf(target).AnswerFields()
+	if r.step.Kind == KindChild {
+		r.fields = fieldsOf(reflect.TypeFor[*Resp]())
+	}
 	// The receiver refuses a message that cannot be decoded, so there is nothing to compare.
 	if received := new(Req); methodOf(target).Type().Decode(q.Body, received) == nil {
 		r.checksums = checksumsOf(received)
@@ -200,7 +205,7 @@ func perform[T any](x *replay, d *host.Type, r *request) (v T, _ error) {
 	if out.Code != 0 {
 		return v, out.toError(d, stepLabel(r.name))
 	}
-	x.decodeOrPause(d, r.name, out.Value, &v)
+	x.decodeResult(d, r, &v)
 	return v, nil
 }
 

@@ -241,7 +241,7 @@ func (w *Workflow[In, Out]) awaitOutcome(ctx context.Context, s *state, _ actor.
 	if s.Run.Status != Succeeded {
 		return o, nil
 	}
-	return o, w.def.typ.Decode([]byte(s.Result.Value), &o.Output)
+	return o, w.def.decodeForCaller(t.host, s.Result.Value, &o.Output)
 }
 
 // Name returns the workflow's name.
@@ -373,5 +373,8 @@ func (w *Workflow[In, Out]) List(ctx context.Context, a actor.Asker, prefix stri
 // run. It fails if the encoding is too large.
 func encodeValue(v any) (string, error) {
 	b, err := actor.CBOR.Marshal(v)
+	if err == nil && v != nil { // an interceptor may have left out the function of a Step
+		b = fieldsOf(reflect.TypeOf(v)).MarkSet(b)
+	}
 	return string(b), cmp.Or(err, checkSize(b))
 }

@@ -12,6 +12,7 @@
 //	type.go, method.go, internalmethods.go    a Type and its methods; the methods that every type has
 //	shape.go                                  its fields, as members compare them in a rollout
 //	message.go                                its messages, which must lose no field that is set
+//	programs.go                               which fields the programs of other members have
 //	json.go, show.go                          its messages and states as JSON
 //
 // These run its handlers:

@@ -16,6 +16,9 @@ import (
 // Fields returns what compares the encoded messages of m with its type in this program.
 func (m *Method) Fields() *codec.Message { return m.fields }
 
+// AnswerFields is Fields for the answers of m.
+func (m *Method) AnswerFields() *codec.Message { return m.answerFields }
+
 // Encode encodes the message of m that v points to.
 func (m *Method) Encode(v any) ([]byte, error) {
 	body, err := m.d.Encode(v)
@@ -31,6 +34,8 @@ func (m *Method) EncodeAnswer(ctx context.Context, v any) ([]byte, error) {
 	if t := Current(ctx); err == nil && t != nil && t.received != nil {
 		if to := t.received.ReplyTo; to != "" && !protocol.IsInternal(to) { // it is the message of that method
 			body = m.answerFields.Mark(body)
+		} else if to != "" { // a run of a workflow stores it
+			body = m.answerFields.MarkSet(body)
 		}
 	}
 	return body, err
