@@ -3,6 +3,7 @@ package chainmail
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
@@ -66,16 +67,33 @@ func (d delivery) Pause(ctx context.Context) error {
 	if err := d.n.self.ControlDelivery(ctx, membership.DeliveryCommand{Pause: true}); err != nil {
 		return err
 	}
-	// A listing ends when a majority of each replica set has this member's placement. An owner that does
-	// not know of the pause cannot commit from then on.
-	for _, typ := range scan.StoredTypes(d.n.coord.Placement()) {
-		if _, err := d.n.scanner.List(ctx, raw.ListQuery{Type: typ}); err != nil {
-			return fmt.Errorf("wait until all keys have paused: %w", err)
-		}
+	if err := d.awaitReplicas(ctx); err != nil {
+		return fmt.Errorf("wait until all keys have paused: %w", err)
 	}
 	return nil
 }
 
+// resumeTimeout limits how long Resume waits for the other members.
+const resumeTimeout = time.Second
+
 func (d delivery) Resume(ctx context.Context) error {
-	return d.n.self.ControlDelivery(ctx, membership.DeliveryCommand{Resume: true})
+	if err := d.n.self.ControlDelivery(ctx, membership.DeliveryCommand{Resume: true}); err != nil {
+		return err
+	}
+	// An owner that has not learned of it would refuse the caller's next call with an idempotency key.
+	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
+	defer cancel()
+	_ = d.awaitReplicas(ctx) // delivery has resumed, even if some keys are unavailable
+	return nil
+}
+
+// awaitReplicas waits until a majority of each replica set has this member's placement, which a listing
+// does. An owner with an older one cannot commit from then on.
+func (d delivery) awaitReplicas(ctx context.Context) error {
+	for _, typ := range scan.StoredTypes(d.n.coord.Placement()) {
+		if _, err := d.n.scanner.List(ctx, raw.ListQuery{Type: typ}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
