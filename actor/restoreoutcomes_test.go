@@ -145,6 +145,50 @@ func TestRestoreOfOutcomesOfDeletedKey(t *testing.T) {
 	})
 }
 
+// Without overwrite, a deleted key keeps its newer messages. The calls that have sent them must not run again,
+// wherever their outcomes are. The others must.
+func TestRestoreKeepsOutcomesOfKeptMessages(t *testing.T) {
+	x := newTickets(actor.Options[steps]{})
+	pay := actor.Handle(x.typ, "pay", func(ctx context.Context, s *steps, padding int) ([]byte, error) {
+		s.N++
+		return make([]byte, padding), actor.Send(ctx, x.take, "payee", 0, actor.Delay(time.Minute))
+	})
+	for name, test := range map[string]struct {
+		padding   int
+		overwrite bool
+		want      int // effects in the restored state
+	}{
+		"outcome in the actor": {want: 2},
+		"outcome in a record":  {padding: dedup.MaxKeptOutcomeBytes, want: 2},
+		"overwrite":            {overwrite: true, want: 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 1, x.types, func(t *testing.T, c *chainmailtest.Cluster) {
+				ctx := t.Context()
+				call := func(id string) { must(pay.Ask(ctx, c, "k", test.padding, rpc.WithIdempotencyKey(id))) }
+				call("saved")
+				saved := saveType(t, c, "tickets")
+				call("later")
+				time.Sleep(time.Second) // a large outcome moves
+				x.number(t, c, 0)       // sends nothing
+				deleteKey(t, c, "tickets", "k")
+				restoreKeys(t, c, saved, test.overwrite)
+
+				call("saved")
+				call("later")
+				x.number(t, c, 0)
+				time.Sleep(2 * time.Minute)
+				if n := must(x.count.Ask(ctx, c, "payee", actor.None{})); n != 2 {
+					t.Errorf("got %d payments, want 2", n)
+				}
+				if n := must(x.count.Ask(ctx, c, "k", actor.None{})); n != test.want {
+					t.Errorf("got %d effects in the state, want %d", n, test.want)
+				}
+			})
+		})
+	}
+}
+
 // A restored run repeats its steps at once. It must not get the outcome of an actor that is restored next.
 func TestRepeatGetsNoOutcomeDuringRestore(t *testing.T) {
 	x := newTickets(actor.Options[steps]{})
@@ -198,6 +242,77 @@ func TestSnapshotHasOutcomesThatMoveMeanwhile(t *testing.T) {
 				for id := range calls {
 					if got := call(t, restored, id); got != id+1 {
 						t.Fatalf("answers of %d bytes: got %d for call %d, want %d", size, got, id, id+1)
+					}
+				}
+			}
+		})
+	}
+}
+
+// A snapshot lists an actor together with its records, but fetches a large state or a pre-image afterwards.
+// Outcomes that move in between must not be missing from both. The snapshot's member is far away, and another
+// actor begins in each of its round trips.
+func TestSnapshotHasOutcomesThatMoveBetweenItsReads(t *testing.T) {
+	const roundTrip = 30 * time.Millisecond
+	type padded struct {
+		N       int
+		Padding []byte
+	}
+	typ := actor.NewType("padded", actor.Options[padded]{})
+	fill := actor.Handle(typ, "fill", func(_ context.Context, s *padded, size int) (actor.None, error) {
+		s.Padding = make([]byte, size)
+		return actor.None{}, nil
+	})
+	count := actor.Handle(typ, "count", func(_ context.Context, s *padded, size int) (ticket, error) {
+		s.N++
+		return ticket{s.N, make([]byte, size)}, nil
+	})
+	types := []actor.Registered{typ}
+	for name, test := range map[string]struct{ actors, calls, stateBytes, answerBytes int }{
+		"state too large for a listing": {1, 24, 800 << 10, dedup.MaxKeptOutcomeBytes},
+		"no room to await a pre-image":  {4, 1, 1, dedup.MaxOutcomeBytes},
+	} {
+		call := func(t *testing.T, a actor.Asker, key string, id int) int {
+			return must(count.Ask(t.Context(), a, key, test.answerBytes, rpc.WithIdempotencyKey(fmt.Sprint(id)))).Number
+		}
+		bubble(t, 3, types, func(t *testing.T, c *chainmailtest.Cluster) {
+			var keys []string
+			for i := 0; len(keys) < test.actors; i++ {
+				if key := fmt.Sprint(i); c.Owner("padded", key) != 0 {
+					must(fill.Ask(t.Context(), c, key, test.stateBytes))
+					keys = append(keys, key)
+				}
+			}
+			far := member.Of(c.Node(0))
+			q := raw.SnapshotQuery{Types: []string{"padded"}, Snapshot: must(far.BeginSnapshot(t.Context()))}
+			time.Sleep(time.Second) // all members learn of the snapshot
+			for _, near := range []int{1, 2} {
+				c.Delay(0, near, roundTrip/2)
+				c.Delay(near, 0, roundTrip/2)
+			}
+			var load sync.WaitGroup
+			for i, key := range keys {
+				load.Go(func() {
+					time.Sleep(time.Duration(i) * roundTrip)
+					for id := range test.calls {
+						time.Sleep(roundTrip / 3)
+						call(t, c.Node(1), key, id)
+					}
+				})
+			}
+			var saved []raw.SavedKey
+			for page := (raw.SnapshotPage{More: true}); page.More; q.From = page.Next {
+				page = must(far.ReadSnapshot(t.Context(), q))
+				saved = append(saved, page.Keys...)
+			}
+			load.Wait()
+
+			restored := chainmailtest.New(t, chainmailtest.Options{Types: types, Members: 1})
+			restoreKeys(t, restored, saved, false)
+			for _, key := range keys {
+				for id := range test.calls {
+					if got := call(t, restored, key, id); got != id+1 {
+						t.Fatalf("%s: got %d for call %d of %s, want %d", name, got, id, key, id+1)
 					}
 				}
 			}

@@ -276,10 +276,10 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 	// idempotency key, which would otherwise count as new.
 	hasRecords := slices.ContainsFunc(x.Types, func(t typeContent) bool { return protocol.IsRecordType(t.Type) })
 	if err == nil && hasRecords {
-		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return protocol.IsRecordType(k.Type) && want(k) })
+		err = r.restoreRecords(ctx, x, want)
 	}
 	if err == nil {
-		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return !protocol.IsRecordType(k.Type) && want(k) })
+		err = r.restore(ctx, x.File, r.options, func(k snapshot.Key) bool { return !protocol.IsRecordType(k.Type) && want(k) })
 	}
 	// After an error, messages stay paused, because some keys are not restored yet.
 	if err == nil && pause {
@@ -291,7 +291,46 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 	return err
 }
 
-func (r *restorer) restore(ctx context.Context, path string, want func(snapshot.Key) bool) error {
+// restoreRecords restores the records that want selects. An imported one with a pending call sends that
+// again if it is overwritten. So it is overwritten only together with the receiver, which would otherwise keep
+// the effect and get it twice.
+func (r *restorer) restoreRecords(ctx context.Context, x *content, want func(snapshot.Key) bool) error {
+	isRecord := func(k snapshot.Key) bool { return protocol.IsRecordType(k.Type) && want(k) }
+	if !r.options.Overwrite || len(x.receivers) == 0 {
+		return r.restore(ctx, x.File, r.options, isRecord)
+	}
+	staying := maps.Clone(x.receivers)
+	_, err := verify(x.File, r.hasMethod, func(k snapshot.Key) bool {
+		if want(k) && existed(k) {
+			delete(staying, protocol.Key{Type: k.Type, Name: k.Key})
+		}
+		return false
+	})
+	if err != nil {
+		return err
+	}
+	stays := func(k snapshot.Key) bool {
+		receiver, isPending := pendingCall(k)
+		return isPending && staying[receiver]
+	}
+	if err := r.restore(ctx, x.File, r.options, func(k snapshot.Key) bool { return isRecord(k) && !stays(k) }); err != nil {
+		return err
+	}
+	merge := api.RestoreOptions{DryRun: r.options.DryRun}
+	return r.restore(ctx, x.File, merge, func(k snapshot.Key) bool { return isRecord(k) && stays(k) })
+}
+
+// existed reports whether a saved key has more than outcomes. A restore replaces no other.
+func existed(k snapshot.Key) bool {
+	for page := range k.Pages {
+		if protocol.IsStatePage(page) || strings.HasPrefix(page, protocol.MessagePrefix) {
+			return true
+		}
+	}
+	return false
+}
+
+func (r *restorer) restore(ctx context.Context, path string, o api.RestoreOptions, want func(snapshot.Key) bool) error {
 	in, err := snapshot.Open(path)
 	if err != nil {
 		return err
@@ -304,11 +343,12 @@ func (r *restorer) restore(ctx context.Context, path string, want func(snapshot.
 			}
 		}
 	}
-	return api.SendBatches(ctx, wanted, snapshot.Size, r.send)
+	send := func(ctx context.Context, keys []snapshot.Key) error { return r.send(ctx, keys, o) }
+	return api.SendBatches(ctx, wanted, snapshot.Size, send)
 }
 
-func (r *restorer) send(ctx context.Context, keys []snapshot.Key) error {
-	n, err := r.client.Restore(ctx, keys, r.clusterVersion, r.options)
+func (r *restorer) send(ctx context.Context, keys []snapshot.Key, o api.RestoreOptions) error {
+	n, err := r.client.Restore(ctx, keys, r.clusterVersion, o)
 	if err != nil {
 		others := plural.Of(len(keys)-1, "more key", "more keys")
 		return fmt.Errorf("%s/%s and %s: %w", keys[0].Type, keys[0].Key, others, err)

@@ -39,6 +39,8 @@ type content struct {
 
 	needsRecords bool // some key has moved outcomes to keys of protocol.OutcomeType, and they have not expired
 	hasImports   bool // some key is under dedup.ImportedPrefix
+
+	receivers map[protocol.Key]bool // of the calls that imported records have yet to send
 }
 
 type typeContent struct {
@@ -57,6 +59,12 @@ func (x *content) add(k snapshot.Key) {
 		x.needsRecords = true
 	}
 	x.hasImports = x.hasImports || dedup.IsImported(k.Type, k.Key)
+	if receiver, isPending := pendingCall(k); isPending {
+		if x.receivers == nil {
+			x.receivers = map[protocol.Key]bool{}
+		}
+		x.receivers[receiver] = true
+	}
 	x.Types[i].Keys++
 	x.Types[i].Bytes += snapshot.Size(k)
 }

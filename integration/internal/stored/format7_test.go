@@ -95,6 +95,48 @@ func TestFormat7OpenCallsAndChildrenRestore(t *testing.T) {
 	c.want("metadata of a run", "cy")(shop.Legs.Result(c.ctx, c, "back-undoing"))
 }
 
+// Imported calls take effect once through later snapshots and restores, whether they have run by then or not.
+func TestFormat7CallsStayWithTheirEffects(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	dir, facts := extract(t, format7, "pebble")
+	c := startEmpty(t, facts, shop.Format7Types())
+	c.world.Open()
+	save := func(typ, file string) {
+		must(t, shop.Command(c.Node, "snapshot", "save", "--type", typ, filepath.Join(dir, file)))
+	}
+	overwrite := func(file string, only ...string) {
+		args := []string{"snapshot", "restore", "--overwrite", "--yes", filepath.Join(dir, file)}
+		must(t, shop.Command(c.Node, append(args, only...)...))
+	}
+	wantEachOnce := func(after string) {
+		t.Helper()
+		c.want("call that had not run, "+after, 3)(shop.Add.Ask(c.ctx, c, "busy", 2, rpc.WithIdempotencyKey("stored")))
+		c.want("call that had run, "+after, 1)(shop.Add.Ask(c.ctx, c, "busy", 1, rpc.WithIdempotencyKey("ran")))
+		c.awaitMessages(admin.MessageQuery{})
+		c.want("till/busy "+after, shop.Till{Total: 3})(shop.GetTill.Ask(c.ctx, c, "busy", none))
+	}
+
+	must(t, shop.Command(c.Node, "messages", "pause"))
+	overwrite("paused.snap", "till", "busy")
+	save("till", "pending.snap")
+	save("@outcome", "records.snap")
+	must(t, shop.Command(c.Node, "messages", "resume"))
+	wantEachOnce("after the first restore")
+	save("till", "completed.snap")
+	overwrite("paused.snap", "till", "busy")
+	wantEachOnce("after the second restore")
+	overwrite("records.snap")
+	wantEachOnce("after a restore without the receiver")
+
+	c = startEmpty(t, facts, shop.Format7Types())
+	c.world.Open()
+	for _, file := range []string{"completed.snap", "pending.snap"} {
+		overwrite(file)
+		wantEachOnce("after a restore of " + file)
+	}
+}
+
 // A member of 0.1.0 would not find the imported outcomes, and would run their calls again.
 func TestFormat7NeedsFinalUpgrade(t *testing.T) {
 	testenv.SkipIfShort(t)

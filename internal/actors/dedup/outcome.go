@@ -88,6 +88,21 @@ func (o Outcome) ExpiresAt() due.Wall {
 	return due.WallIn(o[min(8, len(o)):])
 }
 
+// stamp returns the stamp of the write that has committed o.
+func (o Outcome) stamp() protocol.Stamp {
+	r := binenc.NewReader(o)
+	r.Take(lifetimeBytes + callHashBytes)
+	return readStamp(&r)
+}
+
+func readStamp(r *binenc.Reader) (s protocol.Stamp) {
+	s.Epoch.Version = r.Number()
+	s.Epoch.Number = r.Number()
+	s.Seq = r.Number()
+	s.Epoch.Member = r.Text()
+	return s
+}
+
 // Repeat returns the answer to e, a call with the same idempotency key: the first result, or
 // protocol.AppKeyReused if e asks for something else. The answer has the first call's stamp.
 func (o Outcome) Repeat(e *protocol.Execute, m Message) *protocol.Executed {
@@ -95,11 +110,7 @@ func (o Outcome) Repeat(e *protocol.Execute, m Message) *protocol.Executed {
 	r.Take(lifetimeBytes)
 	fixed := func() uint64 { return uint64(due.WallIn(r.Take(8))) }
 	first := callHash{method: fixed(), fields: fixed(), body: fixed()}
-	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
-	x.Stamp.Epoch.Version = r.Number()
-	x.Stamp.Epoch.Number = r.Number()
-	x.Stamp.Seq = r.Number()
-	x.Stamp.Epoch.Member = r.Text()
+	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Stamp: readStamp(&r)}
 	appCode, hasSideEffects, text, body := uint16(r.Number()), r.Byte() == 1, r.Text(), r.Bytes()
 	switch {
 	case !r.Whole(): // only a restore can bring such a page

@@ -2,6 +2,8 @@ package dedup
 
 import (
 	"bytes"
+	"slices"
+	"strings"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
@@ -27,16 +29,46 @@ func ReplaceOutcomes(state, saved protocol.Pages) (changes []protocol.Change) {
 // them or later ones.
 func MergeOutcomes(state, saved protocol.Pages) (changes []protocol.Change) {
 	for _, ch := range savedOutcomes(saved) {
-		have, exists := state.Data(ch.Name)
-		isLater := due.WallIn(have) < due.WallIn(ch.Data)
-		if isBranchPage(ch.Name) && ch.Name != MovedPage {
-			isLater = parseBranch(ch.Name, have).removals < parseBranch(ch.Name, ch.Data).removals
-		}
-		if !exists || isLater {
+		if isLater(ch.Name, ch.Data, state) {
 			changes = append(changes, ch)
 		}
 	}
 	return changes
+}
+
+// KeepOutcomes returns the saved pages of an actor together with its outcomes of the writes with the given
+// stamps. If it lacks one of those, any of its records may have it. They all go on counting then, because no
+// call may run twice.
+func KeepOutcomes(state, saved protocol.Pages, stamps map[protocol.Stamp]bool) protocol.Pages {
+	if len(stamps) == 0 {
+		return saved
+	}
+	var kept, branches []protocol.Page
+	for p := range state.Under(protocol.OutcomePrefix, "") {
+		switch {
+		case isBranchPage(p.Name):
+			branches = append(branches, *p)
+		case stamps[Outcome(p.Data).stamp()]:
+			kept = append(kept, *p)
+		}
+	}
+	if len(kept) < len(stamps) {
+		kept = append(kept, branches...)
+	}
+	kept = slices.DeleteFunc(kept, func(p protocol.Page) bool { return !isLater(p.Name, p.Data, saved) })
+	// Of two pages with one name, the kept one comes first, and stays.
+	all := append(kept, saved.All()...)
+	slices.SortStableFunc(all, func(a, b protocol.Page) int { return strings.Compare(a.Name, b.Name) })
+	return protocol.NewPages(slices.CompactFunc(all, func(a, b protocol.Page) bool { return a.Name == b.Name }))
+}
+
+// isLater reports whether others lack the page of an outcome or a branch, or have an earlier one.
+func isLater(page string, data []byte, others protocol.Pages) bool {
+	other, exists := others.Data(page)
+	if isBranchPage(page) && page != MovedPage {
+		return !exists || parseBranch(page, other).removals < parseBranch(page, data).removals
+	}
+	return !exists || due.WallIn(other) < due.WallIn(data)
 }
 
 // savedOutcomes returns the changes that write the saved outcomes, and the saved branches as closed ones.
@@ -57,9 +89,9 @@ func savedOutcomes(saved protocol.Pages) (changes []protocol.Change) {
 }
 
 // MustReplaceRecord reports whether a restore that overwrites its actor must also replace an existing record.
-// Only in a record of cluster version 1 can a call that has run again take the place of the saved outcome.
+// In a record of cluster version 1, a call that has run again may have taken the place of the saved outcome.
+// An imported one may have been Pending, and must send its call again. The records of branches never differ.
 func MustReplaceRecord(k protocol.Key, state, saved protocol.Pages, now due.Wall) bool {
 	outcome := ReadRecord(saved)
-	isOfVersion1 := k.Type == protocol.OutcomeType && !IsImported(k.Type, k.Name)
-	return isOfVersion1 && now < outcome.ExpiresAt() && !bytes.Equal(outcome, ReadRecord(state))
+	return k.Type == protocol.OutcomeType && now < outcome.ExpiresAt() && !bytes.Equal(outcome, ReadRecord(state))
 }

@@ -10,6 +10,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
 )
 
@@ -69,7 +70,8 @@ func parseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool
 // rejects pages with a schema version above maxVersion.
 //
 // The outcomes of idempotency keys go with the state. A key that gets the saved state gets the saved
-// outcomes in place of its own, and a key that keeps another state gets none.
+// outcomes in place of its own, and a key that keeps another state gets none. A key that keeps newer
+// messages also keeps the outcomes of the calls that have sent them.
 //
 // The saved pages of indexes are dropped, because another key may have taken a unique value since. The key
 // keeps its terms, but counts as unindexed until the runner has brought them up to date.
@@ -139,7 +141,34 @@ func planRestore(e *protocol.Execute, saved protocol.Pages, o RestoreOptions, no
 		// This is how a dry run reports what would be overwritten; see RestoreOptions.DryRun.
 		return Kept, nil
 	}
+	if !o.Overwrite {
+		// The key keeps its messages, so a repeat of a call that has sent one would send it twice.
+		saved = dedup.KeepOutcomes(e.State, saved, newerSends(e.State, saved))
+	}
 	return Written, append(replaceState(e.State, saved, o), dedup.ReplaceOutcomes(e.State, saved)...)
+}
+
+// newerSends returns the stamps of the writes that have sent those messages of a key that its saved pages lack.
+func newerSends(state, saved protocol.Pages) map[protocol.Stamp]bool {
+	stamps := sends(state)
+	for stamp := range sends(saved) {
+		delete(stamps, stamp)
+	}
+	return stamps
+}
+
+// sends returns the stamps of the writes in which a handler has sent the stored messages of a key.
+func sends(pages protocol.Pages) map[protocol.Stamp]bool {
+	stamps := map[protocol.Stamp]bool{}
+	for p := range pages.Under(protocol.MessagePrefix, "") {
+		m, _, _ := messages.Parse(p.Name, p.Data)
+		// The runtime's own messages are no effect of a call. Those to a change feed only mirror the state.
+		isOfRuntime := protocol.IsInternal(m.Method) || m.Origin != protocol.Key{}
+		if stamp, err := ParseStamp(m.SentAt()); err == nil && !isOfRuntime {
+			stamps[stamp] = true
+		}
+	}
+	return stamps
 }
 
 // replaceState returns the changes that give a key its saved state and messages.
