@@ -39,7 +39,7 @@ func MergeOutcomes(state, saved protocol.Pages) (changes []protocol.Change) {
 // KeepOutcomes returns the saved pages of an actor together with its outcomes of the writes with the given
 // stamps. If it lacks one of those, any of its records may have it. They all go on counting then, because no
 // call may run twice.
-func KeepOutcomes(state, saved protocol.Pages, stamps map[protocol.Stamp]bool) protocol.Pages {
+func KeepOutcomes(state, saved protocol.Pages, stamps map[string]bool) protocol.Pages {
 	if len(stamps) == 0 {
 		return saved
 	}
@@ -48,7 +48,7 @@ func KeepOutcomes(state, saved protocol.Pages, stamps map[protocol.Stamp]bool) p
 		switch {
 		case isBranchPage(p.Name):
 			branches = append(branches, *p)
-		case stamps[Outcome(p.Data).stamp()]:
+		case stamps[Outcome(p.Data).stamp().String()]:
 			kept = append(kept, *p)
 		}
 	}

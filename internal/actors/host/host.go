@@ -360,7 +360,7 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 		}
 	}
 	x := h.replaceState(e, func() *protocol.Executed {
-		x := kinds.RunRestore(e, version, h.Now())
+		x := kinds.RunRestore(e, version, h.Now(), messages.NewerSends)
 		if d != nil && d.OnRestore != nil && len(x.Changes) > 0 && e.State.HasState() {
 			x.Changes = append(x.Changes, d.amendRestore(e.State, x.Changes)...)
 		}

@@ -10,7 +10,6 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
-	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
 )
 
@@ -66,6 +65,9 @@ func parseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool
 	return pages, o, !r.Bad() && len(pages) > 0
 }
 
+// NewerSends is the type of messages.NewerSends, whose package is above this one.
+type NewerSends func(state, saved protocol.Pages) (stamps map[string]bool)
+
 // RunRestore restores a key to the pages from a snapshot, which the message of e carries. It
 // rejects pages with a schema version above maxVersion.
 //
@@ -75,7 +77,7 @@ func parseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool
 //
 // The saved pages of indexes are dropped, because another key may have taken a unique value since. The key
 // keeps its terms, but counts as unindexed until the runner has brought them up to date.
-func RunRestore(e *protocol.Execute, maxVersion int, now due.Wall) *protocol.Executed {
+func RunRestore(e *protocol.Execute, maxVersion int, now due.Wall, newerSends NewerSends) *protocol.Executed {
 	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Reason: "restored"}
 	pages, o, ok := parseRestore(e.Body)
 	if !ok {
@@ -90,7 +92,7 @@ func RunRestore(e *protocol.Execute, maxVersion int, now due.Wall) *protocol.Exe
 			"and the members have version %d; upgrade them first", e.Key, have, maxVersion)
 		return x
 	}
-	result, changes := planRestore(e, saved, o, now)
+	result, changes := planRestore(e, saved, o, now, newerSends)
 	x.Body = []byte{byte(result)}
 	if !o.DryRun {
 		x.Changes = append(changes, restoreToken(e, saved, changes, now)...)
@@ -110,7 +112,8 @@ func RunRestore(e *protocol.Execute, maxVersion int, now due.Wall) *protocol.Exe
 }
 
 // planRestore decides what a restore does with a key, and returns the changes of its state and its outcomes.
-func planRestore(e *protocol.Execute, saved protocol.Pages, o RestoreOptions, now due.Wall) (Restored, []protocol.Change) {
+func planRestore(e *protocol.Execute, saved protocol.Pages, o RestoreOptions, now due.Wall, newerSends NewerSends,
+) (Restored, []protocol.Change) {
 	hasState := e.State.HasState()
 	existed := saved.HasState() || saved.HasPrefix(protocol.MessagePrefix)
 	_, tokenErr := LastToken(e.State)
@@ -146,29 +149,6 @@ func planRestore(e *protocol.Execute, saved protocol.Pages, o RestoreOptions, no
 		saved = dedup.KeepOutcomes(e.State, saved, newerSends(e.State, saved))
 	}
 	return Written, append(replaceState(e.State, saved, o), dedup.ReplaceOutcomes(e.State, saved)...)
-}
-
-// newerSends returns the stamps of the writes that have sent those messages of a key that its saved pages lack.
-func newerSends(state, saved protocol.Pages) map[protocol.Stamp]bool {
-	stamps := sends(state)
-	for stamp := range sends(saved) {
-		delete(stamps, stamp)
-	}
-	return stamps
-}
-
-// sends returns the stamps of the writes in which a handler has sent the stored messages of a key.
-func sends(pages protocol.Pages) map[protocol.Stamp]bool {
-	stamps := map[protocol.Stamp]bool{}
-	for p := range pages.Under(protocol.MessagePrefix, "") {
-		m, _, _ := messages.Parse(p.Name, p.Data)
-		// The runtime's own messages are no effect of a call. Those to a change feed only mirror the state.
-		isOfRuntime := protocol.IsInternal(m.Method) || m.Origin != protocol.Key{}
-		if stamp, err := ParseStamp(m.SentAt()); err == nil && !isOfRuntime {
-			stamps[stamp] = true
-		}
-	}
-	return stamps
 }
 
 // replaceState returns the changes that give a key its saved state and messages.

@@ -14,7 +14,7 @@ func TestRestoreBoundsPages(t *testing.T) {
 	restore := func(body []byte) (*protocol.Execute, *protocol.Executed) {
 		e := &protocol.Execute{MaxStateBytes: protocol.MaxStateBytes, MaxNameBytes: protocol.DefaultName}
 		e.Body = body
-		return e, RunRestore(e, 0, 0)
+		return e, RunRestore(e, 0, 0, func(_, _ protocol.Pages) map[string]bool { return nil })
 	}
 	tiny := []byte{0, 0}
 	for i := 0; i <= protocol.MaxKeyBytes/protocol.PageSize("00000", nil); i++ {

@@ -50,9 +50,6 @@ func (m *Message) code(c *coder) {
 	c.bytes(&m.Body)
 }
 
-// SentAt returns the stamp of the write that has sent m, as text. A dead letter with a Tag has lost it.
-func (m *Message) SentAt() string { return m.ID[:max(strings.LastIndexByte(m.ID, ':'), 0)] }
-
 // forVersion returns m without the fields that are newer than a cluster version.
 func (m Message) forVersion(cluster int) (older Message) {
 	decode(encodeFor(&m, cluster), &older) // cannot fail
