@@ -425,8 +425,10 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 		switch a.Code {
 		case protocol.CodeOK:
 			// A repair may find that this member is the one that is behind. A rewrite fixes that,
-			// but it would never reach a member that has only an early copy.
-			if s.stamp.Less(a.Stamp) && h.cluster.place(s).counts {
+			// but it would never reach a member that has only an early copy. Nor could a full
+			// disk store it, so the owner would rewrite the key after each answer. The others repair
+			// this member when it has space again.
+			if s.stamp.Less(a.Stamp) && h.cluster.place(s).counts && !h.cluster.isFull(h.env.cfg.Self) {
 				h.touchOwner(s)
 				continue
 			}

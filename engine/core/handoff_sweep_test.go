@@ -246,6 +246,37 @@ func TestOwnerIsTouchedAgain(t *testing.T) {
 	}
 }
 
+// TestFullReplicaThatIsBehindCausesNoRewrites has a replica that finds in a repair that it is behind,
+// and has no space for the newer state. It must catch up once it has.
+func TestFullReplicaThatIsBehindCausesNoRewrites(t *testing.T) {
+	key := protocol.Key{Type: "x", Name: "k"}
+	e := protocol.Epoch{Version: 5, Number: 1, Member: "a"}
+	newer := protocol.Stamp{Epoch: e, Seq: 2}
+	s := newScene(3, func(id string) *contents {
+		rec := stored(key, protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}})
+		if id != "c" {
+			rec.Meta.Stamp = newer
+			rec.Pages = append(rec.Pages, protocol.Page{Name: "q", Stamp: newer, Sum: protocol.PageSum("q", nil)})
+		}
+		return &contents{Copies: []protocol.StoredCopy{rec}}
+	})
+	setReach := func(r Reach) {
+		for _, id := range s.ids {
+			s.step(id, s.now, &ReachChanged{r})
+		}
+	}
+	setReach(Reach{Full: []string{"c"}, Yielding: []string{"c"}})
+	counts := s.countMessages()
+	v := s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
+	s.run(5000*ms, map[protocol.Time]*protocol.Placement{0: v})
+	if touches, open := counts[protocol.KindAsk], s.cores["c"].Stats().HandingOver; touches > 0 || open > 0 {
+		t.Errorf("got %d requests for a rewrite and %d open offers, want none", touches, open)
+	}
+	setReach(Reach{})
+	s.pass(30_000 * ms)
+	s.same(t, key, newer)
+}
+
 // TestRefusedAfterTheCommit has a replica that has promised a higher epoch. It refuses a write of
 // the owner, but only after the others have committed it. The owner must begin again with a higher
 // epoch. Otherwise it would work without this replica for as long as its activation lives.
