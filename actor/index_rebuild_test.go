@@ -77,7 +77,7 @@ func TestIndexIsRebuiltWhenItsValuesChange(t *testing.T) {
 					setUser(t, r, "bob", user{Mail: "b"}, nil)
 					for i := range members {
 						r.deploy(next, i)
-						if members == 3 {
+						if members == 3 || name == "function" {
 							wantNeverWrong(t, next, r.Node(i), "ada", "taken")
 						}
 					}
@@ -94,7 +94,9 @@ func TestIndexIsRebuiltWhenItsValuesChange(t *testing.T) {
 
 // The first two members find nothing to object to when they start.
 func TestIndexIsRebuiltForAKeyThatIsWrittenDuringTheRollout(t *testing.T) {
-	for name, next := range lowerCasePrograms() {
+	programs := lowerCasePrograms()
+	programs["function"] = usersBy(strings.NewReplacer("TAKEN", "taken").Replace) // no sample shows this
+	for name, next := range programs {
 		t.Run(name, func(t *testing.T) {
 			testenv.VirtualTime(t, func(t *testing.T) {
 				r := startUsers(t, 3, indexedUsers("mail"))
@@ -153,6 +155,38 @@ func TestCanaryWithOtherIndexValuesDoesNoHarm(t *testing.T) {
 			})
 		})
 	}
+}
+
+// No stored state shows that the function of the canary differs.
+func TestCanaryWritesNoOtherIndexValues(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := startUsers(t, 3, indexedUsers("mail"))
+		old := r.next
+		r.deploy(usersBy(strings.ToLower), 0)
+		for i := range 10 {
+			mail := fmt.Sprint("NEW", i)
+			setUser(t, r.Node(1), mail, user{Mail: mail}, nil)
+			wantHits(t, old.byMail.Find(t.Context(), r.Node(2), mail), mail+"="+mail)
+			setUser(t, r.Node(1), "eve", user{Mail: mail}, rpc.ErrDuplicate)
+		}
+		r.deploy(old, 0)
+		if got := r.status(); got.Unindexed > 0 || len(got.Excluded) > 0 {
+			t.Errorf("got the status %+v, want a ready index that excludes nobody", got)
+		}
+	})
+}
+
+func TestEquivalentIndexFunctionCausesNoRebuild(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := newUserRollout(t)
+		for i := range 3 {
+			r.deploy(usersBy(strings.Clone), i)
+			if got := r.status(); got.Unindexed > 0 || len(got.Excluded) > 0 {
+				t.Errorf("got the status %+v, want a ready index that excludes nobody", got)
+			}
+			wantHits(t, r.next.byMail.Find(t.Context(), r.Node(i), "TAKEN"), "ada=TAKEN")
+		}
+	})
 }
 
 func TestIndexNameIsUsedAgain(t *testing.T) {

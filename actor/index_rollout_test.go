@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -206,7 +207,7 @@ func TestSlowWriteObeysIndexThatIsEnforcedMeanwhile(t *testing.T) {
 		blocked, resume, result := make(chan struct{}), make(chan struct{}), make(chan error)
 		next := indexedUsers("mail")
 		actor.Unique(next.typ, "city", func(u *user) []string {
-			if len(u.Cities) > 0 && !hasBlocked.Swap(true) {
+			if slices.Contains(u.Cities, "Oslo") && !hasBlocked.Swap(true) {
 				close(blocked)
 				<-resume
 			}

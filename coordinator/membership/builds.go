@@ -52,6 +52,8 @@ type BuildState struct {
 	Schema int `json:"schema,omitempty" since:"2"`
 	// Processes is the result of hashProcesses when the rebuild began.
 	Processes uint64 `json:"processes,omitempty,string" since:"2"`
+	// Samples are those of the first member that has reported them without a dispute.
+	Samples []Sample `json:"samples,omitempty" since:"2"`
 }
 
 // BuildOf returns the latest build of an index.
@@ -149,7 +151,7 @@ func (p *draft) markRebuilt(b Build) Result {
 	if why := p.WhyRebuildWaits(s); why != "" {
 		return reject(CodeNotReady, "index %s of type %s: %s", b.Index, b.Type, why)
 	}
-	p.setBuild(BuildState{Build: b, Schema: s.Schema})
+	p.setBuild(BuildState{Build: b, Schema: s.Schema, Samples: s.Samples})
 	return Result{}
 }
 

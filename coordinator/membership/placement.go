@@ -89,7 +89,7 @@ type Placement struct {
 	Constraints Constraints `json:"constraints,omitempty"`
 	// Building lists those of the unique constraints that may not cover all keys yet.
 	Building Constraints `json:"building,omitempty"`
-	// Builds has the latest build of each index that was ever disputed or dropped.
+	// Builds has the latest build of each index that was ever sampled, disputed or dropped.
 	Builds []BuildState `json:"builds,omitempty" since:"2"`
 	// Conversions has what Migrate functions are known to change.
 	Conversions []Conversion `json:"conversions,omitempty" since:"2"`

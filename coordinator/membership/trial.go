@@ -13,6 +13,7 @@ type Trial struct {
 	Start       uint64       `json:",omitempty" since:"2"`
 	Disputes    []Build      `json:",omitempty" since:"2"` // the program would have written other entries
 	Conversions []Conversion `json:",omitempty" since:"2"`
+	Samples     []Sample     `json:",omitempty" since:"2"`
 }
 
 // Conversion lists the fields to which Migrate gives other values between two schema versions. The meaning
@@ -30,10 +31,20 @@ func (t Trial) IsNews(p *Placement) bool {
 }
 
 func (p *draft) recordTrial(t Trial) Result {
-	if m, ok := p.Member(t.Member); !ok || m.Start != t.Start { // the process may have had another program
+	m, ok := p.Member(t.Member)
+	if !ok || m.Start != t.Start { // the process may have had another program
 		return Result{Code: CodeUnchanged}
 	}
-	hasChanged := p.setDisputes(t.Member, t.Disputes)
+	if !p.Places(m.ID) { // it writes no entries, so it must not hold up a rebuild
+		t.Samples = nil
+	}
+	disputes := t.DisputesIn(&p.Placement)
+	hasChanged := p.setDisputes(t.Member, disputes)
+	if isRunning(m) { // a rebuild begins when the former program stops, and must not get its samples
+		for _, x := range t.Samples {
+			hasChanged = p.addSample(x, disputes) || hasChanged
+		}
+	}
 	for _, c := range t.Conversions {
 		hasChanged = p.addConversion(c) || hasChanged
 	}

@@ -126,7 +126,7 @@ func (t *trial) CheckIndex(ctx context.Context, typ, index string) error {
 	s := p.BuildOf(typ, index)
 	isEnforced := p.Constraints.Has(membership.Constraint{Type: typ, Index: index})
 	// At cluster version 1 nothing would end the dispute, whose cause may lie before the upgrade.
-	if p.Cluster() >= upgrade.Trials && isEnforced && slices.Contains(t.findings().report.Disputes, s.Build) {
+	if p.Cluster() >= upgrade.Trials && isEnforced && slices.Contains(t.findings().report.DisputesIn(p), s.Build) {
 		return fmt.Errorf("the program of member %s finds other values than the index has, "+
 			"which is rebuilt when its rollout is final; see: cluster index status", t.ID)
 	}

@@ -50,6 +50,7 @@ type trial struct {
 type trialResult struct {
 	report     membership.Trial
 	migrations []host.MigrateResult
+	disputes   []membership.Build // including those by samples, as of the round that has made it
 }
 
 // trialRound tries the copies that were written before it began, and reports the findings.
@@ -250,12 +251,13 @@ func (t *trial) publish(f *host.Findings) {
 	r := &trialResult{report: f.Report(), migrations: f.MigrateResults()}
 	r.report.Member = t.ID
 	r.report.Start = t.StartNumber()
+	r.disputes = r.report.DisputesIn(t.Placement())
 	old := t.result.Swap(r)
 	if old == nil {
 		close(t.passed)
 	}
-	for _, b := range r.report.Disputes {
-		isNew := old == nil || !slices.Contains(old.report.Disputes, b)
+	for _, b := range r.disputes {
+		isNew := old == nil || !slices.Contains(old.disputes, b)
 		if isNew && t.Placement().BuildOf(b.Type, b.Index).Build == b { // a stale copy may be in an earlier build
 			t.Logger.Warn("this program finds other values than an index has stored; "+
 				"it is rebuilt when the rollout is final, but not before cluster version 2",

@@ -23,13 +23,18 @@ const maxSampledVersions = 16
 // trySample tries Migrate on a state whose fields are all set. The stored states may not show what it changes,
 // because there may be none, or only zeros.
 func (d *Type) trySample(from int) stateTrial {
-	pages := map[string][]byte{schemaPage: []byte(strconv.Itoa(from))}
-	for _, f := range d.plan {
+	return d.tryState(d.anyKey(), d.samplePages(from, d.plan, "Sample"), nil)
+}
+
+// samplePages returns a state of a schema version in which the given fields are set. Its strings are text.
+func (d *Type) samplePages(version int, fields []field, text string) protocol.Pages {
+	pages := map[string][]byte{schemaPage: []byte(strconv.Itoa(version))}
+	for _, f := range fields {
 		if f.isContainer {
 			continue
 		}
 		v := reflect.New(d.State.FieldByIndex(f.index).Type)
-		d.fillSample(v.Elem(), maxShapeDepth)
+		d.fillSample(v.Elem(), text, maxShapeDepth)
 		_ = try(func() error { // a field that cannot be encoded stays zero
 			b, err := f.page.Encode(v.Interface())
 			if err == nil {
@@ -38,11 +43,11 @@ func (d *Type) trySample(from int) stateTrial {
 			return err
 		})
 	}
-	return d.tryState(d.anyKey(), pagesFrom(pages), nil)
+	return pagesFrom(pages)
 }
 
 // fillSample sets v, and what it contains up to some depth, to values that most computations change.
-func (d *Type) fillSample(v reflect.Value, depth int) {
+func (d *Type) fillSample(v reflect.Value, text string, depth int) {
 	const sampleNumber = 7
 	switch t := v.Type(); {
 	case depth == 0 || !v.CanSet():
@@ -58,22 +63,22 @@ func (d *Type) fillSample(v reflect.Value, depth int) {
 	case t.Kind() == reflect.Bool:
 		v.SetBool(true)
 	case t.Kind() == reflect.String:
-		v.SetString("Sample")
+		v.SetString(text)
 	case t.Kind() == reflect.Pointer:
 		v.Set(reflect.New(t.Elem()))
-		d.fillSample(v.Elem(), depth-1)
+		d.fillSample(v.Elem(), text, depth-1)
 	case t.Kind() == reflect.Slice:
 		v.Set(reflect.MakeSlice(t, 1, 1))
-		d.fillSample(v.Index(0), depth-1)
+		d.fillSample(v.Index(0), text, depth-1)
 	case t.Kind() == reflect.Map:
 		key, value := reflect.New(t.Key()).Elem(), reflect.New(t.Elem()).Elem()
-		d.fillSample(key, depth-1)
-		d.fillSample(value, depth-1)
+		d.fillSample(key, text, depth-1)
+		d.fillSample(value, text, depth-1)
 		v.Set(reflect.MakeMap(t))
 		v.SetMapIndex(key, value)
 	case t.Kind() == reflect.Struct:
 		for i := range v.NumField() {
-			d.fillSample(v.Field(i), depth-1)
+			d.fillSample(v.Field(i), text, depth-1)
 		}
 	}
 }

@@ -35,6 +35,7 @@ type Findings struct {
 	unindexable map[membership.Build]string // the first key for which the function of the index has failed
 	conversions map[conversionID]*conversionTrial
 	hangs       map[*Type]int // see maxHangs
+	samples     []membership.Sample
 }
 
 type conversionID struct {
@@ -55,7 +56,7 @@ func (d *Type) NeedsTrial() bool {
 	return d.library() == "" && (d.SchemaVersion > 0 || len(d.indexes) > 0)
 }
 
-// NewFindings returns findings that have only what Migrate makes of sample states.
+// NewFindings returns findings that have only what the program makes of sample states.
 func (h *Host) NewFindings() *Findings {
 	f := &Findings{h: h, disputes: map[membership.Build]bool{}, unindexable: map[membership.Build]string{},
 		conversions: map[conversionID]*conversionTrial{}, hangs: map[*Type]int{}}
@@ -63,6 +64,10 @@ func (h *Host) NewFindings() *Findings {
 		for from := max(d.SchemaVersion-maxSampledVersions, 0); from < d.SchemaVersion; from++ {
 			x := f.await(d, func() stateTrial { return d.trySample(from) })
 			maps.Copy(f.conversion(d, from).changes, x.changes) // Migrate need not accept the sample
+		}
+		if d.NeedsTrial() {
+			x := f.await(d, func() stateTrial { return stateTrial{samples: d.sampleIndexes()} })
+			f.samples = append(f.samples, x.samples...)
 		}
 	}
 	return f
@@ -140,10 +145,11 @@ func (f *Findings) countConversion(c *conversionTrial, k protocol.Key, x stateTr
 
 // stateTrial is what the program makes of one stored state.
 type stateTrial struct {
-	err         error              // why it cannot be loaded
-	changes     map[string]bool    // the fields that Migrate changes
-	differing   []membership.Build // in which it has other entries than the program would write
-	unindexable []membership.Build // for which the function of the index fails
+	err         error               // why it cannot be loaded
+	changes     map[string]bool     // the fields that Migrate changes
+	differing   []membership.Build  // in which it has other entries than the program would write
+	unindexable []membership.Build  // for which the function of the index fails
+	samples     []membership.Sample // only in the result for the sample states
 }
 
 // tryState loads a state, and compares its values with its entries in some builds.
@@ -191,6 +197,7 @@ func (d *Type) buildsIn(marks protocol.IndexSet) (builds []membership.Build) {
 
 // Report returns the findings, without the member that has made them.
 func (f *Findings) Report() (t membership.Trial) {
+	t.Samples = f.samples
 	t.Disputes = slices.SortedFunc(maps.Keys(f.disputes), func(a, b membership.Build) int {
 		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Mark(), b.Mark()))
 	})
