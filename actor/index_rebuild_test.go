@@ -11,6 +11,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -185,6 +186,34 @@ func TestEquivalentIndexFunctionCausesNoRebuild(t *testing.T) {
 				t.Errorf("got the status %+v, want a ready index that excludes nobody", got)
 			}
 			wantHits(t, r.next.byMail.Find(t.Context(), r.Node(i), "TAKEN"), "ada=TAKEN")
+		}
+	})
+}
+
+// The slow function stands for a large store and many writes.
+func TestSlowTrialDelaysAMemberButDoesNotStopIt(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := startDurableUsers(t, 3, indexedUsers("mail"))
+		setUser(t, r, "ada", user{Mail: "slow"}, nil)
+		r.next = usersBy(func(mail string) string {
+			if strings.HasPrefix(mail, "slow") {
+				syncx.Sleep(t.Context(), 3*time.Second)
+			}
+			return mail
+		})
+		r.Stop(0)
+		r.Restart(0)
+		writing, stop := context.WithCancel(t.Context())
+		defer stop()
+		go func() {
+			for i := 0; syncx.Sleep(writing, 500*time.Millisecond); i++ {
+				// A write may time out once the slow member owns its key.
+				_, _ = users.set.Ask(writing, r.Node(1), fmt.Sprint("bob", i%3), user{Mail: fmt.Sprint("slow", i)})
+			}
+		}()
+		wantHits(t, r.next.byMail.Find(within(t, time.Minute), r.Node(0), "slow"), "ada=slow")
+		if err := r.Node(0).WaitReady(within(t, 2*time.Minute)); err != nil {
+			t.Errorf("got %v, want a ready member", err)
 		}
 	})
 }

@@ -49,10 +49,11 @@ func (t *trial) awaitFirstPass(ctx context.Context, timeout time.Duration) error
 }
 
 // admitOwner returns an error unless this process may own keys. The Raft log then has its findings.
-func (t *trial) admitOwner(ctx context.Context) error {
+// occasion is described at AwaitTrial.
+func (t *trial) admitOwner(ctx context.Context, occasion any) error {
 	ctx, done := context.WithTimeout(ctx, attemptTimeout)
 	defer done()
-	if err := t.AwaitTrial(ctx); err != nil {
+	if err := t.AwaitTrial(ctx, occasion); err != nil {
 		return err
 	}
 	if err := t.refuseIfBroken(ctx); err != nil {
@@ -136,8 +137,12 @@ func (t *trial) CheckIndex(ctx context.Context, typ, index string) error {
 // checkQuery returns an error if q is a query that this process's program makes of an index that does not fit it.
 func (t *trial) checkQuery(ctx context.Context, q *protocol.Request) error {
 	index, isQuery := strings.CutPrefix(q.Method, protocol.FindMethodPrefix)
-	if !isQuery {
+	if !isQuery || t.types()[q.Key.Type] == nil {
 		return nil
+	}
+	// Unlike a turn, a query holds up no other call, so it may wait for as long as its caller does.
+	if deadline, ok := ctx.Deadline(); ok {
+		_ = t.awaitFirstPass(ctx, time.Until(deadline)) // CheckIndex fails too
 	}
 	if err := t.CheckIndex(ctx, q.Key.Type, index); err != nil {
 		return &rpc.Error{Class: rpc.ErrUnavailable, Text: err.Error()}

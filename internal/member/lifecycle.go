@@ -147,7 +147,7 @@ func (l *lifecycle) act() membership.Verdict {
 		// It has a placement that lists it, so it can answer calls and may own its keys again. A member
 		// that is closing refuses new calls, so it must not get its keys back. It first waits for
 		// its peers. Otherwise it might yield its keys again, and they would move twice.
-		if err = l.trial.admitOwner(ctx); err == nil {
+		if err = l.trial.admitOwner(ctx, membership.Starting); err == nil {
 			err = l.Coordinator.SetPhase(ctx, l.Incarnation, l.StartNumber(), membership.Serving)
 		}
 	case mayLeave && l.isDrained(ctx, p):
@@ -368,7 +368,7 @@ func (l *lifecycle) Report(ctx context.Context, x core.Report) error {
 	// A member with a new store has had no states to try when it started. These reports make it an owner.
 	isJoining := x.What == membership.Filled && !membership.In(l.Placement().Base, l.ID)
 	if x.What == membership.Refilled || isJoining {
-		if err := l.trial.admitOwner(ctx); err != nil {
+		if err := l.trial.admitOwner(ctx, report); err != nil {
 			return err
 		}
 	}

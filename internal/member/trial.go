@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -44,6 +45,7 @@ type trial struct {
 	written   map[protocol.Key]bool // copies to try
 	needsPass bool                  // all copies are to be tried
 	next      *trialRound           // the round that will begin next
+	awaited   map[any]*trialRound   // by occasion; see AwaitTrial
 }
 
 // trialResult is an immutable summary of host.Findings.
@@ -61,7 +63,8 @@ type trialRound struct {
 
 func newTrial(k *clusterView) *trial {
 	t := &trial{clusterView: k, wake: make(chan struct{}, 1), began: time.Now(), passed: make(chan struct{}),
-		written: map[protocol.Key]bool{}, needsPass: true, next: &trialRound{done: make(chan struct{})}}
+		written: map[protocol.Key]bool{}, needsPass: true, next: &trialRound{done: make(chan struct{})},
+		awaited: map[any]*trialRound{}}
 	t.types = sync.OnceValue(func() map[string]*host.Type {
 		types := map[string]*host.Type{}
 		for _, d := range t.Host.Types() {
@@ -106,16 +109,22 @@ func (t *trial) noteWritten(k protocol.Key) {
 }
 
 // AwaitTrial waits until all copies that were written so far are tried, and the Raft log has the findings.
-func (t *trial) AwaitTrial(ctx context.Context) error {
+// If ctx ends first, the next call for an equal occasion continues this wait. Otherwise no call would
+// succeed while steady writes make each round last longer than ctx.
+func (t *trial) AwaitTrial(ctx context.Context, occasion any) error {
 	if len(t.types()) == 0 {
 		return nil
 	}
 	t.mu.Lock()
-	round := t.next
+	round := cmp.Or(t.awaited[occasion], t.next)
+	t.awaited[occasion] = round
 	t.mu.Unlock()
 	syncx.Signal(t.wake)
 	select {
 	case <-round.done:
+		t.mu.Lock()
+		delete(t.awaited, occasion)
+		t.mu.Unlock()
 		return round.err
 	case <-ctx.Done():
 		return fmt.Errorf("try the program on the stored states: %w", ctx.Err())

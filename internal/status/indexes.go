@@ -173,7 +173,7 @@ func (r *Reporter) localIndexStatus(ctx context.Context, c membership.Constraint
 	s.Failed, _ = totals.Indexed(typ, protocol.FailedPrefix+c.Index)
 	// A rebuild may end only after this member has had its chance to dispute the copies that it has counted.
 	build := r.Log.Placement().BuildOf(typ, index)
-	if s.Unindexed == 0 && (build.Build.Mark() != c.Index || build.IsRebuilding && r.Member.AwaitTrial(ctx) != nil) {
+	if s.Unindexed == 0 && (build.Build.Mark() != c.Index || build.IsRebuilding && r.Member.AwaitTrial(ctx, build.Build) != nil) {
 		s.Unindexed = 1
 	}
 	if s.Unindexed+s.Failed > 0 {

@@ -74,7 +74,8 @@ type Member interface {
 	// ArchiveBytes is described at admin.StoreStatus.
 	ArchiveBytes() int64
 	// AwaitTrial waits until the member has tried its program on its copies, and has reported the findings.
-	AwaitTrial(ctx context.Context) error
+	// After a timeout, a call for an equal occasion continues the wait.
+	AwaitTrial(ctx context.Context, occasion any) error
 }
 
 // ShowLimits sets the member's configured limits, by name, that are exported as metrics. It does
