@@ -216,7 +216,9 @@ func (s *scenario) run() {
 	if !s.isHealthy && !s.operate(8*time.Second) {
 		cancel()
 	}
-	if !s.operate(3 * time.Minute) {
+	// After a cancellation, a step that hangs gets two minutes. If an earlier attempt still ran meanwhile, it
+	// gets two more.
+	if !s.operate(5 * time.Minute) {
 		s.Fatalf("rule 3: the runs do not end; healthy: %t\n%s", s.isHealthy, s.describeAll())
 	}
 	s.actions.Wait()

@@ -215,7 +215,9 @@ func TestStrangersReadNoKeys(t *testing.T) {
 		tr := connectAs(t, n, c.id)
 		for kind := coordinator.RequestReserve.Kind + 1; kind != 0; kind++ { // up to 255, and then it is 0
 			_, err := member.Requests{Transport: tr}.At(n.Addr(), "")(waitContext(t), kind, nil)
-			if errors.Is(err, coordinator.ErrUnlisted) != (c.want != nil) {
+			// This request has no answer. Its query must name its sender, which an empty one does not.
+			const leftAttempts = 0x6d
+			if errors.Is(err, coordinator.ErrUnlisted) != (c.want != nil || kind == leftAttempts) {
 				t.Errorf("request of kind %#x by %s: %v", kind, c.id, err)
 			}
 		}
