@@ -38,12 +38,11 @@ SLOWEST := ./integration/inprocess ./integration/internal/whole ./integration/in
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/protocol ./internal/actors/dedup ./internal/actors/due \
 	./internal/actors/kinds ./internal/actors/codec ./engine/wire ./internal/detector
-# These packages start the goroutines of members and clients, and the tests of ./client run whole
-# members. With the race detector, virtual time is ten times slower, so the other packages that
-# test whole members are left to race-all. So are the coordinator and Pebble, which would take a
-# ninth of the gate.
-CONCURRENT := ./client ./engine ./engine/store ./engine/store/postgres ./transport \
-	./internal/actors/calls ./internal/actors/host ./internal/member ./internal/syncx ./internal/watchdog
+# These packages start the goroutines of members. The tests of whole members, of the coordinator and of
+# the stores are left to race-all. With the race detector, virtual time is ten times slower, and Pebble
+# and pgx would be compiled again.
+CONCURRENT := ./engine ./transport ./internal/actors/calls ./internal/actors/host ./internal/member ./internal/syncx \
+	./internal/watchdog
 
 .DEFAULT_GOAL := help
 
