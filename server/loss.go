@@ -129,7 +129,11 @@ func lossTable(w io.Writer, p admin.LossPlan) {
 
 // usedTypes returns the types of a plan that have keys, or may have some that only the lost members know.
 func usedTypes(p admin.LossPlan) []admin.LossOfType {
-	return slices.DeleteFunc(slices.Clone(p.Types), func(x admin.LossOfType) bool { return x.Keys == 0 && x.Empty == 0 })
+	used := slices.DeleteFunc(slices.Clone(p.Types), func(x admin.LossOfType) bool { return x.Keys == 0 && x.Empty == 0 })
+	if len(used) == 0 {
+		return p.Types // an empty table would say that nothing can be lost, but the first keys may be
+	}
+	return used
 }
 
 // formatFraction formats a fraction of the keys and their estimated number. A

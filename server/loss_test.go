@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/internal/test/testenv"
 )
@@ -15,8 +16,8 @@ func TestWaitingKeyNamesTheNextStep(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		oneVoter := func(i int, c *chainmail.Config) { c.NonVoter = i > 0 }
 		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1, Config: oneVoter})}
+		s.expect("kv put k v", exitOK) // first, because a quorum of three need not include m0
 		s.Add(2)
-		s.expect("kv put k v", exitOK)
 		s.expect("status", exitOK) // starts the measuring of calls
 		s.Kill(1, 2)
 		s.down(1)
@@ -34,6 +35,15 @@ func TestWaitingKeyNamesTheNextStep(t *testing.T) {
 		s.expect(remove+" --yes", exitOK)
 		s.expect("kv get k", exitOK)
 	})
+}
+
+// The other members may know no key, although the lost ones have acknowledged the first.
+func TestLossPlanWithoutKnownKeysShowsTheRisk(t *testing.T) {
+	var out strings.Builder
+	lossTable(&out, admin.LossPlan{Types: []admin.LossOfType{{Type: "kv", Replicas: 3, Behind: 1}}})
+	if want := "100.00 %"; !strings.Contains(out.String(), want) {
+		t.Errorf("got the plan\n%s\nwant one with %s", &out, want)
+	}
 }
 
 func TestSnapshotWithoutLeaderFails(t *testing.T) {
