@@ -3,6 +3,7 @@ package actor_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -10,8 +11,11 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/actors/dedup"
 	"chainmail/internal/machine"
+	"chainmail/internal/member"
 	"chainmail/internal/test/testenv"
+	"chainmail/rpc"
 )
 
 // TestEvictionLosesNoWork fills the cache with other keys again and again. An activation with a timer
@@ -49,6 +53,47 @@ func TestEvictionLosesNoWork(t *testing.T) {
 		if ticks.Load() != 5 || reminded.Load() != 5 || evicted.Load() == 0 {
 			t.Errorf("got %d ticks, %d reminders and %d evictions of the key with the reminder; want 5, 5 and some",
 				ticks.Load(), reminded.Load(), evicted.Load())
+		}
+	})
+}
+
+// withoutCache starts a cluster whose members evict a key of a few kilobytes as soon as it is idle.
+func withoutCache(t *testing.T, types ...actor.Registered) *chainmailtest.Cluster {
+	tiny := func(_ int, c *chainmail.Config) { machine.Of(c).Memory = testenv.TinyMemory{} }
+	return chainmailtest.New(t, chainmailtest.Options{Types: types, Config: tiny, Latency: time.Millisecond})
+}
+
+// A key saves its pre-image between two attempts of a call. An eviction must not make it begin again.
+func TestEvictionLetsUniqueWriteRunDuringSnapshot(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := withoutCache(t, users.typ)
+		large := strings.Split(strings.Repeat("a city,", 1000), ",")
+		setUser(t, c, "ada", user{Mail: "first", Cities: large}, nil)
+		must(member.Of(c.Any()).BeginSnapshot(t.Context()))
+		c.Settle()
+		setUser(t, c, "ada", user{Mail: "second", Cities: large}, nil)
+	})
+}
+
+// An actor is idle while the records of its outcomes are written. An eviction must not end their move.
+func TestEvictionLetsOutcomesMove(t *testing.T) {
+	x := newTickets(actor.Options[steps]{})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := withoutCache(t, x.typ)
+		for id := range 4 * ticketsKept {
+			must(x.take.Ask(t.Context(), c, x.key, 0, rpc.WithIdempotencyKey(fmt.Sprint(id))))
+			time.Sleep(100 * time.Millisecond)
+		}
+		bytes := 0
+		for _, k := range saveType(t, c, "tickets") {
+			for _, page := range k.Pages {
+				if k.Type == "tickets" {
+					bytes += len(page)
+				}
+			}
+		}
+		if want := 2 * dedup.MaxKeptOutcomeBytes; bytes > want {
+			t.Errorf("got an actor of %d bytes, want at most %d", bytes, want)
 		}
 	})
 }

@@ -26,7 +26,7 @@ type activation struct {
 	used        protocol.Time
 	confirmedAt protocol.Time // the replicas last confirmed the epoch, or were probed, at or after this time
 	woken       protocol.Time // when it was last sent DueMethod; 0 if DuePage was written since
-	fetched     protocol.Time // when it last ran NotifyMethod, FetchMethod or DeliverMethod, see fetchWait
+	fetched     protocol.Time // when it last began to wait for another key, see fetchWait
 	state       actState
 	missed      bool           // some replica has not acknowledged the last commit yet
 	full        bool           // the next commit carries all pages, to write them under this epoch

@@ -13,8 +13,9 @@ const maxPreImagePrefix = 128
 // resumeInterval is the pause between two scans for keys with undelivered durable messages.
 const resumeInterval = 1000 * ms
 
-// fetchWait is how long an activation is safe from eviction after it has taken part in the
-// delivery of durable messages. It may be waiting for an answer that only it can use.
+// fetchWait is how long an activation is safe from eviction after it has delivered durable
+// messages, moved outcomes, or told a caller to retry. It may be waiting for an answer that only it
+// can use.
 const fetchWait = 1000 * ms
 
 // resumeDelivery prompts a key with undelivered durable messages to continue their delivery, and

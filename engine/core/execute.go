@@ -201,6 +201,11 @@ func (o *owner) executed(in *protocol.Executed) {
 		o.postpone(a, h)
 		return
 	}
+	if in.AppCode == protocol.AppRetry {
+		// The runner prepares for the retry, for example by saving a pre-image. A new activation would
+		// begin that again, and the call might never run.
+		a.fetched = o.env.now
+	}
 	r := resultOf(in)
 	waits := in.Waits
 	isRecorded := !in.Stamp.IsZero() // the runner has found the request in the dedup table, or its outcome

@@ -129,7 +129,7 @@ var internalMethods = map[string]Method{
 	ControlMethod: {IsDelivery: true, BypassesActor: true, HasCommittedBody: true,
 		IsForRecords: true, FreesMemory: true},
 
-	MoveOutcomesMethod: {BypassesActor: true, IsUncounted: true, Admission: AdmitAlways},
+	MoveOutcomesMethod: {BypassesActor: true, IsUncounted: true, DelaysEviction: true, Admission: AdmitAlways},
 	WriteOutcomeMethod: {BypassesActor: true, IsForRecords: true, HasCommittedBody: true, CarriesWholeKey: true},
 	ReadOutcomeMethod:  {BypassesActor: true, IsForRecords: true},
 
