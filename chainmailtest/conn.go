@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -59,6 +60,8 @@ type pipe struct {
 	link    link
 	back    *pipe
 	out, in *direction // of the writer's and the reader's host
+
+	spareTimer atomic.Pointer[time.Timer] // stopped; see wait
 
 	mu            sync.Mutex
 	open          bool
@@ -248,10 +251,17 @@ func (l *pipe) wait(end time.Time) {
 		<-changed
 		return
 	}
-	t := time.NewTimer(time.Until(end))
-	defer t.Stop()
+	// In virtual time a stopped timer takes memory until it is due. A new one for each wait would look
+	// like a leak of megabytes.
+	t := l.spareTimer.Swap(nil)
+	if t == nil {
+		t = time.NewTimer(0)
+	}
+	t.Reset(time.Until(end))
 	select {
 	case <-changed:
 	case <-t.C:
 	}
+	t.Stop()
+	l.spareTimer.Store(t)
 }
