@@ -19,8 +19,9 @@ const (
 	// A program is refused if Migrate fails for more than one state, and for more than one in
 	// statesPerFailure. A few bad keys must not keep a program from all others.
 	statesPerFailure = 10
-	// maxFailedKeys bounds the keys that Findings remembers, so as to count each failure once.
-	maxFailedKeys = 1000
+	// maxCountedKeys bounds the keys that Findings keeps in order to count each only once. It keeps as
+	// many again of those that fail.
+	maxCountedKeys = 1000
 	// trialTimeout is how long the program may take for one state. Each timeout leaves a goroutine behind,
 	// so after maxHangs of them all further states of the type count as failed.
 	trialTimeout = 5 * time.Second
@@ -47,8 +48,8 @@ type conversionID struct {
 type conversionTrial struct {
 	changes       map[string]bool // see membership.Conversion
 	tried, failed int
-	failedKeys    map[string]bool
-	failure       string // the first one, without the names of keys
+	hasFailed     map[string]bool // by the name of a counted key; see maxCountedKeys
+	failure       string          // the first one, without the names of keys
 }
 
 // NeedsTrial reports whether d has functions of the application that a trial can run.
@@ -76,7 +77,7 @@ func (h *Host) NewFindings() *Findings {
 func (f *Findings) conversion(d *Type, from int) *conversionTrial {
 	id := conversionID{d, from}
 	if f.conversions[id] == nil {
-		f.conversions[id] = &conversionTrial{changes: map[string]bool{}, failedKeys: map[string]bool{}}
+		f.conversions[id] = &conversionTrial{changes: map[string]bool{}, hasFailed: map[string]bool{}}
 	}
 	return f.conversions[id]
 }
@@ -128,15 +129,23 @@ func (f *Findings) await(d *Type, run func() stateTrial) stateTrial {
 	return noResult
 }
 
+// countConversion counts keys, and not their trials. A key is tried again after each write, so a few busy
+// ones would otherwise hide that Migrate fails for the others.
 func (f *Findings) countConversion(c *conversionTrial, k protocol.Key, x stateTrial) {
-	c.tried++
 	maps.Copy(c.changes, x.changes)
-	if x.err == nil || c.failedKeys[k.Name] {
+	hadFailed, isCounted := c.hasFailed[k.Name]
+	if !isCounted {
+		c.tried++
+		if c.tried <= maxCountedKeys {
+			c.hasFailed[k.Name] = false
+		}
+	}
+	if x.err == nil || hadFailed {
 		return
 	}
 	c.failed++
-	if len(c.failedKeys) < maxFailedKeys {
-		c.failedKeys[k.Name] = true
+	if c.failed <= maxCountedKeys {
+		c.hasFailed[k.Name] = true
 	}
 	if c.failure == "" {
 		c.failure = (&instance{h: f.h, key: k}).redact(x.err)
