@@ -231,8 +231,8 @@ func (s *saver) save(ctx context.Context, path string, head snapshot.Head) error
 	defer s.end(ctx)
 	head.Uncoordinated = s.running.Snapshot == 0
 	file := path
-	for head.Uncoordinated && (file == path || s.base != nil && s.base.Reads(filepath.Base(file))) {
-		file += uncoordinatedSuffix
+	if head.Uncoordinated {
+		file = s.rescuePath(path)
 	}
 	s.client.FailFast = false // from now on, wait for members that restart
 	s.content = &content{File: file, Head: head, Types: []typeContent{}}
@@ -244,6 +244,15 @@ func (s *saver) save(ctx context.Context, path string, head snapshot.Head) error
 	}
 	return fail(exitNoLeader, "save again when there is a leader; see: cluster status",
 		"%s was not saved, because there is no leader; %s has all keys, but after its restore %s", path, file, uncoordinatedRisk)
+}
+
+// rescuePath returns where to save a snapshot without a leader. That is neither path nor a file of the base.
+func (s *saver) rescuePath(path string) string {
+	path += uncoordinatedSuffix
+	for s.base != nil && s.base.Reads(filepath.Base(path)) {
+		path += uncoordinatedSuffix
+	}
+	return path
 }
 
 // describeCluster adds to head the cluster, and the types to save.

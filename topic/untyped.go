@@ -57,7 +57,8 @@ func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Rec
 		return t.PublishBatch(ctx, a, typed, opts...)
 	}
 	var c calls.Call
-	if c.Apply(opts); c.IdempotencyKey == "" {
+	c.Apply(opts)
+	if c.IdempotencyKey == "" {
 		return decodeErr
 	}
 	// Even records that this program refuses may repeat a call that another version has run.

@@ -116,7 +116,6 @@ type undoFunc struct {
 	name     string
 	argument reflect.Type
 	options  stepOptions
-	fields   *codec.Message                                           // of the argument
 	call     func(ctx context.Context, stepID, argument string) error // nil if the application gave none
 }
 
@@ -131,7 +130,6 @@ func (u *undoFunc) untyped() *undoFunc { return u }
 func NewUndoFunc[T any](name string, f func(ctx context.Context, stepID string, arg T) error,
 	opts ...StepOption) *UndoFunc[T] {
 	u := &UndoFunc[T]{undoFunc{name: name, argument: reflect.TypeFor[T](), options: collectOptions(opts)}}
-	u.fields = codec.NewMessage(codec.CBOR, u.argument)
 	if f == nil {
 		return u
 	}
@@ -140,7 +138,7 @@ func NewUndoFunc[T any](name string, f func(ctx context.Context, stepID string, 
 		if err := actor.CBOR.Unmarshal([]byte(argument), &arg); err != nil {
 			panic(fmt.Errorf("the argument of %s: %w; restore its type", name, err)) // pauses the run
 		}
-		if path := u.fields.Dropped([]byte(argument), &arg, nil); path != "" {
+		if path := fieldsOf(u.argument).Dropped([]byte(argument), &arg, nil); path != "" {
 			panic(fmt.Errorf("the argument of %s sets the field %q, which this program lacks; restore its type", name, path))
 		}
 		return f(ctx, stepID, arg)
@@ -152,7 +150,7 @@ func NewUndoFunc[T any](name string, f func(ctx context.Context, stepID string, 
 func (u *UndoFunc[T]) With(arg T) Compensation {
 	body, err := encodeValue(&arg)
 	if err == nil {
-		body = string(u.fields.Mark([]byte(body)))
+		body = string(fieldsOf(u.argument).Mark([]byte(body)))
 	}
 	return Compensation{step: step{Kind: KindStep, Method: u.name, Body: body}, err: err, function: u}
 }

@@ -7,9 +7,8 @@ import (
 	"strconv"
 )
 
-// Nothing identifies the function of an index, or tells what a Migrate function does to its values. So
-// each member tries its program on the states that it stores, and disputes an index whose entries it
-// would have written differently.
+// Members cannot compare the code of index functions or of Migrate. So each member runs both on the states
+// that it stores. It disputes an index if it would have written other entries than the stored ones.
 //
 //	           a replica set has no owner
 //	           that does not dispute it              a member has started or stopped,
@@ -20,15 +19,16 @@ import (
 //	           and no member disputes them
 //
 // While the index is ready, a member that disputes it owns no keys of its type. So a canary does no harm,
-// and can be rolled back. During a rebuild all members own keys, and the index gives no answers and no new
-// unique values. Members with the former program may spoil a rebuild, which is why it can begin again.
+// and can be rolled back. During a rebuild all members own keys, and queries and new unique values are
+// unavailable. A member with the former program may write wrong entries meanwhile. The rebuild then
+// begins again.
 
 // Build is one attempt to give all keys of a type their entries in an index.
 type Build struct {
 	Type  string `json:"type,omitempty" since:"2"`
 	Index string `json:"index,omitempty" since:"2"`
-	// Number counts the earlier builds under this name, so that their entries do not count for this one.
-	// Those of cluster version 1 are not known, and only a dispute makes their entries obsolete.
+	// Number is the count of earlier builds under this name, whose entries are obsolete. It omits the
+	// builds of cluster version 1, so their entries stay valid until a member disputes them.
 	Number int `json:"number,omitempty" since:"2"`
 }
 
@@ -43,17 +43,23 @@ func (b Build) Mark() string {
 	return b.Index + MarkSeparator + strconv.Itoa(b.Number)
 }
 
-// BuildState is the latest build of an index. It stays after the index is dropped, for its number.
+// BuildState is the latest build of an index. It outlives a dropped index, so that no Number is reused.
 type BuildState struct {
 	Build        Build    `json:"build,omitzero" since:"2"`
 	DisputedBy   []string `json:"disputed_by,omitempty" since:"2"` // IDs of members, sorted
 	IsRebuilding bool     `json:"rebuilding,omitempty" since:"2"`
-	// Schema is the type's schema version when the last rebuild began. Earlier ones ask for the former values.
+	// Schema is the type's schema version when the last rebuild began. Programs with a lower version
+	// would query for the former values.
 	Schema int `json:"schema,omitempty" since:"2"`
 	// Processes is the result of hashProcesses when the rebuild began.
 	Processes uint64 `json:"processes,omitempty,string" since:"2"`
-	// Samples are those of the first member that has reported them without a dispute.
+	// Samples come from the first member that has reported some and did not dispute the build.
 	Samples []Sample `json:"samples,omitempty" since:"2"`
+}
+
+// Enforces reports whether all owners of a type's keys must maintain an index, unique or not.
+func (p *Placement) Enforces(typ, index string) bool {
+	return p.Constraints.Has(Constraint{Type: typ, Index: index})
 }
 
 // BuildOf returns the latest build of an index.
@@ -84,12 +90,13 @@ func (b Build) next() Build {
 	return b
 }
 
-// rebuild makes all entries of a build obsolete.
+// rebuild begins the build after b, which makes all entries of b obsolete.
 func (p *Placement) rebuild(b Build) {
 	p.setBuild(BuildState{Build: b.next(), IsRebuilding: true, Schema: p.Schemas[b.Type], Processes: p.hashProcesses()})
 }
 
-// hashProcesses returns a hash of the processes that may own keys. A program changes only with it.
+// hashProcesses returns a hash of the processes that may own keys. It changes whenever one of
+// them starts another program.
 func (p *Placement) hashProcesses() uint64 {
 	hash := fnv.New64a()
 	for _, m := range p.Members {
@@ -110,7 +117,7 @@ func (p *Placement) disputedBy(member, typ string) (builds []Build) {
 	return builds
 }
 
-// setDisputes records that a member disputes these builds and no others. It reports whether that is news.
+// setDisputes records that a member disputes these builds and no others. It reports whether p has changed.
 func (p *Placement) setDisputes(member string, builds []Build) (hasChanged bool) {
 	for _, c := range p.Constraints {
 		s := p.BuildOf(c.Type, c.Index)
@@ -121,7 +128,7 @@ func (p *Placement) setDisputes(member string, builds []Build) (hasChanged bool)
 		case isDisputed:
 			s.DisputedBy = slices.Insert(slices.Clone(s.DisputedBy), i, member)
 		case len(s.DisputedBy) == 1:
-			s.DisputedBy = nil // as after a snapshot
+			s.DisputedBy = nil // not empty, so that p equals its copy from a Raft snapshot
 		default:
 			s.DisputedBy = slices.Delete(slices.Clone(s.DisputedBy), i, i+1)
 		}
@@ -131,11 +138,12 @@ func (p *Placement) setDisputes(member string, builds []Build) (hasChanged bool)
 	return hasChanged
 }
 
-// repeatRebuilds begins those rebuilds again in which programs have disagreed, if they may agree now.
+// repeatRebuilds restarts each disputed rebuild once a member has started or stopped, because the programs
+// may agree now.
 func (p *draft) repeatRebuilds() {
 	for _, s := range p.Builds {
-		isSpoiled := s.IsRebuilding && len(s.DisputedBy) > 0
-		if isSpoiled && s.Processes != p.hashProcesses() && !HasMemberBehind(&p.Placement, s.Build.Type) {
+		isDisputed := s.IsRebuilding && len(s.DisputedBy) > 0
+		if isDisputed && s.Processes != p.hashProcesses() && !HasMemberBehind(&p.Placement, s.Build.Type) {
 			p.rebuild(s.Build)
 		}
 	}
@@ -183,8 +191,8 @@ func (p *Placement) WhyUnfitFor(typ, index string, schema int) string {
 	return ""
 }
 
-// HasUntriedOwner reports whether a member owns keys of a type while it starts, as after a restart of the
-// whole cluster. Its program may dispute their indexes yet.
+// HasUntriedOwner reports whether some keys of a type have an owner that is still starting, as after a
+// restart of the whole cluster. That member has not finished its trial, and may yet dispute an index.
 func HasUntriedOwner(p *Placement, typ string) bool {
 	if !slices.ContainsFunc(p.Members, func(m Member) bool { return m.Phase == Starting && !m.Down }) {
 		return false

@@ -30,7 +30,7 @@ func (p *Placement) IsRetired(typ string, f Field) bool {
 	}
 	// A type that contains itself is registered only where it first occurs.
 	return slices.ContainsFunc(shape.Fields, func(first Field) bool {
-		return first.Of == f.Of && first.name() == f.name() && isRetired(first)
+		return first.Of == f.Of && first.Name() == f.Name() && isRetired(first)
 	})
 }
 
@@ -39,8 +39,8 @@ func (all Fields) has(f Field) bool {
 	return found
 }
 
-// name returns the last part of the field's path.
-func (f Field) name() string { return f.Path[strings.LastIndex(f.Path, ".")+1:] }
+// Name returns the last part of the field's path.
+func (f Field) Name() string { return f.Path[strings.LastIndex(f.Path, ".")+1:] }
 
 func (p *Placement) anyMemberHas(typ string, f Field) bool {
 	return slices.ContainsFunc(p.Members, func(m Member) bool {
@@ -70,6 +70,6 @@ func (p *Placement) reviveFields(t Type) {
 		return
 	}
 	p.Shapes = slices.Clone(p.Shapes)
-	// Append makes an empty list nil, as it is after a snapshot.
+	// Append turns an empty list into nil, so that p equals its copy from a Raft snapshot.
 	p.Shapes[i].Retired = append(Fields(nil), onlyIn(p.Shapes[i].Retired, t.Fields)...)
 }

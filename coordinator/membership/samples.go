@@ -2,10 +2,10 @@ package membership
 
 import "slices"
 
-// The stored states may not show that the function of an index has changed: a member has only some of
-// them, and none may have such a value yet. The member would then own keys, and its first write of
-// such a value would spoil the index for all others. So a build also records what its function
-// returns for sample states, and a member whose function returns something else disputes it.
+// A member's stored states may not show that the function of an index has changed, because none of them
+// has a value that the change affects. The member would then own keys, and could write entries that the
+// other programs do not find. So a build also records what its function returns for sample states. A
+// member whose function returns something else disputes the build.
 
 // Sample is what the function of an index returns for sample states in which only one field is set.
 // Programs are compared only by the fields that both index, so a function may begin to use a new one.
@@ -40,12 +40,11 @@ func (s BuildState) sampleLike(x Sample) (Sample, bool) {
 }
 
 // addSample records x, unless its build has such a sample or is among the disputed ones. It reports
-// whether x is news.
+// whether p has changed.
 func (p *draft) addSample(x Sample, disputed []Build) bool {
 	s := p.BuildOf(x.Type, x.Index)
 	_, isKnown := s.sampleLike(x)
-	isEnforced := p.Constraints.Has(Constraint{Type: x.Type, Index: x.Index})
-	if isKnown || !isEnforced || x.Schema != p.Schemas[x.Type] || slices.Contains(disputed, s.Build) {
+	if isKnown || !p.Enforces(x.Type, x.Index) || x.Schema != p.Schemas[x.Type] || slices.Contains(disputed, s.Build) {
 		return false
 	}
 	isObsolete := func(known Sample) bool { return known.Schema < x.Schema }

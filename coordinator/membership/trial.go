@@ -6,8 +6,8 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// Trial is what a member has found by trying its program on the states that it stores. It is also the
-// command that records this, in place of the member's earlier disputes.
+// Trial is what a member has found by trying its program on the states that it stores. As a command,
+// it replaces the member's earlier disputes.
 type Trial struct {
 	Member      string       `json:",omitempty" since:"2"`
 	Start       uint64       `json:",omitempty" since:"2"`
@@ -25,8 +25,8 @@ type Conversion struct {
 	Changes []string `json:"changes,omitempty" since:"2"` // each is a Field.Path; sorted
 }
 
-// IsNews reports whether t would change p.
-func (t Trial) IsNews(p *Placement) bool {
+// WouldChange reports whether recording t would change p.
+func (t Trial) WouldChange(p *Placement) bool {
 	return (&draft{Placement: *p}).recordTrial(t).Code == CodeOK
 }
 
@@ -40,7 +40,8 @@ func (p *draft) recordTrial(t Trial) Result {
 	}
 	disputes := t.DisputesIn(&p.Placement)
 	hasChanged := p.setDisputes(t.Member, disputes)
-	if isRunning(m) { // a rebuild begins when the former program stops, and must not get its samples
+	// A rebuild may begin when a member with the former program stops. It must not get that member's samples.
+	if isRunning(m) {
 		for _, x := range t.Samples {
 			hasChanged = p.addSample(x, disputes) || hasChanged
 		}
@@ -54,7 +55,7 @@ func (p *draft) recordTrial(t Trial) Result {
 	return Result{}
 }
 
-// addConversion merges c with what other members have found. It reports whether c is news.
+// addConversion merges c with what other members have found. It reports whether p has changed.
 func (p *draft) addConversion(c Conversion) bool {
 	i := slices.IndexFunc(p.Conversions, func(o Conversion) bool { return o.Type == c.Type && o.From == c.From && o.To == c.To })
 	if i < 0 {
@@ -71,8 +72,8 @@ func (p *draft) addConversion(c Conversion) bool {
 	return true
 }
 
-// pruneConversions forgets what the Migrate of a canary changes, once no process of that version is left.
-// It has converted no state, and the next program with its version may have another Migrate.
+// pruneConversions removes the conversions that a canary has reported, once no process with its schema
+// version is left. The canary has converted no state, and the next one may have another Migrate.
 func (p *draft) pruneConversions() {
 	isWithdrawn := func(c Conversion) bool {
 		return c.To > p.Schemas[c.Type] && !slices.ContainsFunc(p.Members, func(m Member) bool {
@@ -82,7 +83,7 @@ func (p *draft) pruneConversions() {
 		})
 	}
 	if slices.ContainsFunc(p.Conversions, isWithdrawn) {
-		// Unlike DeleteFunc alone, this leaves nil if nothing remains, as a snapshot does.
+		// Concat turns an empty result into nil, so that p equals its copy from a Raft snapshot.
 		p.Conversions = slices.Concat(slices.DeleteFunc(slices.Clone(p.Conversions), isWithdrawn))
 	}
 }
@@ -103,9 +104,9 @@ func CanRead(p *Placement, typ string, own, stored int, fields []Field) bool {
 	return isKept && keepsMeaning(p, typ, own, stored, fields)
 }
 
-// keepsMeaning reports whether Migrate is known to leave the given fields alone between two schema versions.
+// keepsMeaning reports whether Migrate is known not to change the given fields between two schema versions.
 func keepsMeaning(p *Placement, typ string, from, to int, fields []Field) bool {
-	isTried := p.Cluster() < upgrade.Trials // then no member can tell
+	isTried := p.Cluster() < upgrade.Trials // no member reports trials yet, so there is none to wait for
 	for _, c := range p.Conversions {
 		if c.Type != typ {
 			continue
@@ -119,8 +120,8 @@ func keepsMeaning(p *Placement, typ string, from, to int, fields []Field) bool {
 	return isTried
 }
 
-// MayMisread reports whether a program with the given schema version and fields may find another meaning in
-// a whole state that some member has encoded in its own version.
+// MayMisread reports whether one of the given fields of a schema version may have another meaning in the
+// version of some member.
 func MayMisread(p *Placement, typ string, schema int, fields []Field) bool {
 	for _, t := range definitionsOnRing(p, typ) {
 		if t.Schema != schema && !keepsMeaning(p, typ, min(schema, t.Schema), max(schema, t.Schema), fields) {

@@ -50,12 +50,12 @@ func (p *Placement) View() *view.Placement {
 	return v
 }
 
-// ownSetShift is the number of bits in a revision, and so in the ID of a TypeSet. The others tell the
-// own sets of members apart.
+// ownSetShift is the number of bits in the ID of a TypeSet, which is a revision. addDisputes uses the bits
+// above them to make new IDs.
 const ownSetShift = 53
 
-// addDisputes gives each member that disputes an index a view.TypeSet of its own, in which it may not own
-// that type. Other members with the same types may have another program.
+// addDisputes gives each member that disputes an index a copy of its view.TypeSet, in which MayOwn is false
+// for that type. The original stays, because the members that share it may have another index function.
 func (p *Placement) addDisputes(v *view.Placement) {
 	for i := range v.Members {
 		m := &v.Members[i]

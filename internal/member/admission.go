@@ -16,14 +16,15 @@ import (
 	"chainmail/rpc"
 )
 
-// This file has what a member must not do before its program has passed the trial.
+// This file keeps a member from registering, owning keys and querying indexes until its program has passed
+// the trial.
 
-// maxRegistrationDelay is how long the trial of a new schema version may delay the registration. Until then the
-// member is no replica, and the leader would remove it in the end.
+// maxRegistrationDelay is how long the trial of a new schema version may delay the registration. An unregistered
+// member is no replica, and the leader would eventually remove it.
 const maxRegistrationDelay = 30 * time.Second
 
-// admitRegistration returns an error unless this process may register. If no other member can own its
-// keys, the registration makes its schema versions final. So a broken Migrate must be found before.
+// admitRegistration returns an error unless this process may register. The registration makes its
+// schema versions final if no other member can own its keys. So a broken Migrate must be found first.
 func (t *trial) admitRegistration(ctx context.Context) error {
 	isAhead := func(d *host.Type) bool { return d.NeedsTrial() && d.SchemaVersion > t.Placement().Schemas[d.Name] }
 	if slices.ContainsFunc(t.Host.Types(), isAhead) && time.Since(t.began) < maxRegistrationDelay {
@@ -48,8 +49,8 @@ func (t *trial) awaitFirstPass(ctx context.Context, timeout time.Duration) error
 	return fmt.Errorf("member %s is still trying its program on the stored states", t.ID)
 }
 
-// admitOwner returns an error unless this process may own keys. The Raft log then has its findings.
-// occasion is described at AwaitTrial.
+// admitOwner returns an error unless this process may own keys. It first waits until the Raft log has
+// the findings; see AwaitTrial for occasion.
 func (t *trial) admitOwner(ctx context.Context, occasion any) error {
 	ctx, done := context.WithTimeout(ctx, attemptTimeout)
 	defer done()
@@ -78,13 +79,13 @@ func (t *trial) findings() trialResult {
 	return trialResult{}
 }
 
-// refuseIfBroken stops the member if one of its schema versions does not fit the stored states, and can
-// still be rolled back. Once it is final, no other program could serve the remaining keys.
+// refuseIfBroken stops the member if one of its schema versions does not fit the stored states. It does so
+// only while that version can be rolled back. Afterwards, no other program could serve the keys that do fit.
 func (t *trial) refuseIfBroken(ctx context.Context) error {
 	if t.whyBroken(t.Placement()) == "" {
 		return nil
 	}
-	p, err := t.Coordinator.LeaderPlacement(ctx) // the own one may still be that of an early entry of the log
+	p, err := t.Coordinator.LeaderPlacement(ctx) // this member may still be replaying the Raft log
 	if err != nil {
 		return err
 	}
@@ -104,8 +105,8 @@ func (t *trial) whyBroken(p *membership.Placement) string {
 		}
 	}
 	for _, b := range found.report.Disputes {
-		isEnforced := p.Constraints.Has(membership.Constraint{Type: b.Type, Index: b.Index})
-		if p.Cluster() < upgrade.Trials && isEnforced && t.types()[b.Type].SchemaVersion > p.Schemas[b.Type] {
+		mayRollBack := t.types()[b.Type].SchemaVersion > p.Schemas[b.Type]
+		if p.Cluster() < upgrade.Trials && p.Enforces(b.Type, b.Index) && mayRollBack {
 			return fmt.Sprintf("it finds other values than index %s of type %s has; give the index a new name, "+
 				"or first run `cluster upgrade finalize`, after which it can be rebuilt", b.Index, b.Type)
 		}
@@ -116,25 +117,23 @@ func (t *trial) whyBroken(p *membership.Placement) string {
 // CheckIndex returns an error if the entries of an index may not be those of this process's program. It
 // waits a moment for the first pass of the trial. It implements host.Member.
 func (t *trial) CheckIndex(ctx context.Context, typ, index string) error {
-	d := t.types()[typ]
-	if d == nil {
+	if t.types()[typ] == nil {
 		return nil
 	}
 	if err := t.awaitFirstPass(ctx, maxRoundInterval); err != nil {
 		return err
 	}
 	p := t.Placement()
-	s := p.BuildOf(typ, index)
-	isEnforced := p.Constraints.Has(membership.Constraint{Type: typ, Index: index})
-	// At cluster version 1 nothing would end the dispute, whose cause may lie before the upgrade.
-	if p.Cluster() >= upgrade.Trials && isEnforced && slices.Contains(t.findings().report.DisputesIn(p), s.Build) {
+	isDisputed := slices.Contains(t.findings().report.DisputesIn(p), p.BuildOf(typ, index).Build)
+	// Cluster version 1 has no rebuilds. An index that was wrong before the upgrade would stay unavailable.
+	if p.Cluster() >= upgrade.Trials && p.Enforces(typ, index) && isDisputed {
 		return fmt.Errorf("the program of member %s finds other values than the index has, "+
 			"which is rebuilt when its rollout is final; see: cluster index status", t.ID)
 	}
 	return nil
 }
 
-// checkQuery returns an error if q is a query that this process's program makes of an index that does not fit it.
+// checkQuery returns an error if q queries an index that fails CheckIndex.
 func (t *trial) checkQuery(ctx context.Context, q *protocol.Request) error {
 	index, isQuery := strings.CutPrefix(q.Method, protocol.FindMethodPrefix)
 	if !isQuery || t.types()[q.Key.Type] == nil {
@@ -142,7 +141,7 @@ func (t *trial) checkQuery(ctx context.Context, q *protocol.Request) error {
 	}
 	// Unlike a turn, a query holds up no other call, so it may wait for as long as its caller does.
 	if deadline, ok := ctx.Deadline(); ok {
-		_ = t.awaitFirstPass(ctx, time.Until(deadline)) // CheckIndex fails too
+		_ = t.awaitFirstPass(ctx, time.Until(deadline)) // CheckIndex reports the timeout
 	}
 	if err := t.CheckIndex(ctx, q.Key.Type, index); err != nil {
 		return &rpc.Error{Class: rpc.ErrUnavailable, Text: err.Error()}

@@ -13,12 +13,12 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// requestAttempt asks for a step of a workflow's run whose function is running on a member. It needs
-// the cluster version upgrade.AbandonedAttempts.
+// requestAttempt asks a member whether it is running an attempt of a workflow's run. The answer is the name
+// of the step, or "". It needs the cluster version upgrade.AbandonedAttempts.
 var requestAttempt = peer.Request[uint64, string]{Kind: 0x6c, Name: "attempt", From: peer.Listed}
 
-// requestLeftAttempts tells a member which attempts outlive the Close or the departure of another, which
-// answers no requestAttempt after that. It needs the same cluster version.
+// requestLeftAttempts lists the attempts that are still running when their member closes or leaves. That
+// member answers no requestAttempt afterwards. It needs the same cluster version.
 var requestLeftAttempts = peer.Request[leftAttempts, peer.None]{Kind: 0x6d, Name: "left attempts", From: peer.Subject}
 
 // leftAttempts is the query of requestLeftAttempts.
@@ -36,16 +36,17 @@ type leftAttempt struct {
 func (q leftAttempts) Subject() string { return q.Member }
 
 const (
-	// returnTimeout is the time that a stopping member gives its attempts to return, and announceTimeout
-	// the time to announce the others. Close has no more to spare; see yieldTimeout.
+	// A stopping member waits returnTimeout for its attempts to return. It then has announceTimeout to
+	// announce the remaining ones. Both must fit into the 5 s of Close; see yieldTimeout.
 	returnTimeout   = 100 * time.Millisecond
 	announceTimeout = 200 * time.Millisecond
 	// attemptRequestTimeout bounds one requestAttempt.
 	attemptRequestTimeout = 2 * time.Second
 	// exitTimeout is the time that a process gets to exit after it has closed its port or has left.
 	exitTimeout = 5 * time.Second
-	// silentTimeout is how long a member that nobody reaches is taken to be alive. A partition looks
-	// like a power loss, which must not block a run for ever. It is the default of RemoveDownAfter.
+	// silentTimeout is how long a member that nobody reaches counts as alive. It may only be
+	// partitioned, but a power loss looks the same and must not block a run for ever.
+	// It is the default of RemoveDownAfter.
 	silentTimeout = 5 * time.Minute
 )
 
@@ -75,8 +76,8 @@ func (e *env) answerAttempt(_ context.Context, run uint64) (step string, _ error
 	return e.Host.RunningAttempt(run), nil
 }
 
-// AnnounceAttempts tells the other members of the attempts that have not returned although this member
-// has given up its keys. Its process may go on, so a closed port does not show that they have ended.
+// AnnounceAttempts tells the other members which attempts are still running after this member has given up
+// its keys. The process may outlive the member, so a closed port does not show that they have ended.
 func (e *env) AnnounceAttempts() {
 	if !e.isOpen() {
 		return
@@ -104,8 +105,8 @@ func (e *env) AnnounceAttempts() {
 	wg.Wait()
 }
 
-// announcedAttempts keeps each requestLeftAttempts for silentTimeout. Like a silent member, its sender
-// may have exited since.
+// announcedAttempts keeps the content of each requestLeftAttempts. It expires after silentTimeout, because
+// nothing tells when the sender's process exits.
 type announcedAttempts struct {
 	mu    sync.Mutex
 	steps map[memberRun]announcedStep

@@ -67,8 +67,8 @@ func (v *clockVote) isDecided() bool {
 	return v.confirmsOwn() || ok && isNear(b.earliest, b.latest)
 }
 
-// mostShow reports whether at least half of the clocks that were read are not far from t.
-func (v *clockVote) mostShow(t time.Time) bool {
+// isCommon reports whether at least half of the clocks that were read are not far from t.
+func (v *clockVote) isCommon(t time.Time) bool {
 	n := 0
 	for _, c := range v.clocks {
 		if !isFarOff(c.nearest(t), t) {

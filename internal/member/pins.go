@@ -66,7 +66,8 @@ func (k *pins) run() {
 	ticker := time.NewTicker(pinCountInterval)
 	defer ticker.Stop()
 	for {
-		tolerates := func(pinUse) bool { return true } // or each count would cause the next one
+		// Only the ticker corrects counts. Each correction changes the placement, and would start the next.
+		tolerates := func(pinUse) bool { return true }
 		select {
 		case <-w.C():
 		case <-k.wanted:

@@ -85,7 +85,7 @@ func (k *timekeeper) compare(p *membership.Placement) {
 	} else {
 		s.cluster = k.confirm(p, old.cluster, v.next(old.cluster))
 	}
-	s.isCommon = v.mostShow(s.cluster)
+	s.isCommon = v.isCommon(s.cluster)
 	// If all clocks have jumped once more during the comparison, only the earlier reading is off.
 	own, _ := k.Clock.read()
 	s.isWrong = s.isOutlier(s.own) && s.isOutlier(own)

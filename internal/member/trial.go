@@ -143,8 +143,8 @@ func (t *trial) runTrial() {
 	for disputes := ""; ; {
 		p := t.Placement()
 		t.programsDiffer.Store(len(p.TypeSets) > 1)
-		// This program may be that of a member that has just found a difference. If no replica of that key
-		// looked at it again, one of them would go on owning it, and the index would never be rebuilt.
+		// Another member's new dispute starts a pass here too, because this member may have the same program.
+		// Otherwise it could go on owning keys without a dispute, and the index would never be rebuilt.
 		before := disputes
 		disputes = t.disputesOfOthers(p)
 		isDue := disputes != before && disputes != "" || t.isDisputing(p) && !time.Now().Before(nextPass)
@@ -278,7 +278,7 @@ func (t *trial) publish(f *host.Findings) {
 // report brings the Raft log up to date with the findings.
 func (t *trial) report() error {
 	p, report := t.Placement(), t.result.Load().report
-	if p.Cluster() < upgrade.Trials || !report.IsNews(p) {
+	if p.Cluster() < upgrade.Trials || !report.WouldChange(p) {
 		return nil
 	}
 	ctx, done := context.WithTimeout(t.ctx, attemptTimeout)

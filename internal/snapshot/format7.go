@@ -209,7 +209,8 @@ func readOutcome(r *binenc.Reader) outcome {
 		return o
 	}
 	var err error
-	if o.stamp, err = kinds.ParseStamp(stamp); err != nil {
+	o.stamp, err = kinds.ParseStamp(stamp)
+	if err != nil {
 		r.Fail()
 	}
 	return o
@@ -249,8 +250,7 @@ func convertCall(pages map[string][]byte) (map[string][]byte, error) {
 // encode returns o as a dedup.Outcome.
 func (o *outcome) encode(expiresAt due.Wall, callHash []byte) []byte {
 	x := &protocol.Executed{AppCode: uint16(o.appCode), HasSideEffects: o.hasSideEffects, Text: o.text, Body: o.body}
-	lifetime := expiresAt.Append(expiresAt.Append(nil))
-	return dedup.AppendResult(slices.Concat(lifetime, callHash), o.stamp, x)
+	return dedup.AppendResult(slices.Concat(dedup.Lifetime(expiresAt), callHash), o.stamp, x)
 }
 
 // askForAnswer sets ReplyTo and OnFailure in an encoded message. Without them, the record would get no

@@ -92,11 +92,3 @@ func (p *Page) wrap(b []byte) []byte {
 	}
 	return wrapped
 }
-
-// join returns the page for a header, which may be empty, and a value.
-func join(header, value []byte) []byte {
-	if len(header) == 0 {
-		return value
-	}
-	return append(header, value...)
-}

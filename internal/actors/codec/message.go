@@ -40,7 +40,7 @@ func NewMessage(c Codec, t reflect.Type) *Message {
 	})}
 }
 
-// Mark returns a message that the codec has just encoded in a form that shows which fields are set. It
+// Mark rewrites a message that the codec has just encoded, so that it shows which fields are set. It
 // marks those that only look unset, such as a pointer to 0. It leaves out those that only look set,
 // such as a zero UUID. Decoders notice neither. Most messages have no such field, and stay as they are.
 func (m *Message) Mark(body []byte) []byte { return m.mark(body, omitUnset) }

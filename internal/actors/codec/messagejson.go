@@ -34,13 +34,13 @@ func (m *Message) graft(o *outline, text, body []byte, depth int) []byte {
 	if o == nil {
 		return body
 	}
-	form, parts := split(o.syntax, text)
-	bodyForm, items := split(s, body)
-	valueIndex := indexValues(s, bodyForm, items)
+	class, parts := split(o.syntax, text)
+	bodyClass, items := split(s, body)
+	valueIndex := indexValues(s, bodyClass, items)
 	isGrafted := make([]bool, len(items))
 	// An unset field may be missing from body, and a map's key may be written differently.
 	graftAt := func(i int, o *outline, text []byte) bool {
-		if i < 0 || i >= len(isGrafted) || form != bodyForm || depth == 0 {
+		if i < 0 || i >= len(isGrafted) || class != bodyClass || depth == 0 {
 			return o.dropped(text, nil) == ""
 		}
 		if isGrafted[i] { // text repeats a name, and each graft would read the results of the others
@@ -53,7 +53,7 @@ func (m *Message) graft(o *outline, text, body []byte, depth int) []byte {
 	for i := range parts {
 		isPlaced := true
 		switch {
-		case form == listForm:
+		case class == listClass:
 			isPlaced = graftAt(i, o.elem, parts[i])
 		case i%2 == 0: // a key
 		case o.fields == nil:
@@ -63,23 +63,23 @@ func (m *Message) graft(o *outline, text, body []byte, depth int) []byte {
 		default:
 			key, value := m.transcode(parts[i-1]), m.transcode(parts[i])
 			items = append(items, key, value)
-			isPlaced = bodyForm == objectForm && value != nil
+			isPlaced = bodyClass == objectClass && value != nil
 		}
 		if !isPlaced {
 			return nil
 		}
 	}
-	if bodyForm == scalarForm {
+	if bodyClass == scalarClass {
 		return body
 	}
-	return withPrefix(body[:len(body)-len(unmarked(s, body))], s.join(bodyForm, items))
+	return withPrefix(body[:len(body)-len(unmarked(s, body))], s.join(bodyClass, items))
 }
 
 // indexValues returns a function that finds the index of the value with a name among the items of an
 // object, or -1. It prefers a name with the same case.
-func indexValues(s syntax, f form, items [][]byte) func(name []byte) int {
+func indexValues(s syntax, class valueClass, items [][]byte) func(name []byte) int {
 	exact, folded := map[string]int{}, map[string]int{}
-	for i := 0; f == objectForm && i < len(items); i += 2 {
+	for i := 0; class == objectClass && i < len(items); i += 2 {
 		name := s.name(items[i])
 		exact[string(name)] = i + 1
 		folded[string(bytes.ToLower(name))] = i + 1

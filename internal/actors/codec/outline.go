@@ -104,8 +104,8 @@ func (b *outlineBuilder) build(t reflect.Type) *outline {
 }
 
 func (b *outlineBuilder) addFields(o *outline, t reflect.Type) {
-	form, zero := split(o.syntax, b.encodeZero(t))
-	if form == listForm { // with the option toarray, a decoder refuses another number of fields
+	class, zero := split(o.syntax, b.encodeZero(t))
+	if class == listClass { // with the option toarray, a decoder refuses another number of fields
 		return
 	}
 	o.fields = map[string]*fieldOutline{}
@@ -162,13 +162,13 @@ func looksUnset(s syntax, b []byte) bool {
 	return ok
 }
 
-// skipUnset returns what follows the value with which b begins, if that looks unset.
+// skipUnset returns the bytes after the first value in b, if that value looks unset.
 func skipUnset(s syntax, b []byte, depth int) (rest []byte, ok bool) {
-	f, c := s.enter(b)
-	if depth == 0 || len(unmarked(s, b)) < len(b) || f == listForm { // a nil slice is null
+	class, c := s.enter(b)
+	if depth == 0 || len(unmarked(s, b)) < len(b) || class == listClass { // a nil slice is null
 		return nil, false
 	}
-	if f == scalarForm {
+	if class == scalarClass {
 		value, rest := cut(s, b)
 		return rest, s.isZero(value)
 	}
@@ -177,13 +177,14 @@ func skipUnset(s syntax, b []byte, depth int) (rest []byte, ok bool) {
 			return c.rest, true
 		}
 		_, c = cutKey(s, c)
-		if c.rest, ok = skipUnset(s, c.rest, depth-1); !ok {
+		c.rest, ok = skipUnset(s, c.rest, depth-1)
+		if !ok {
 			return nil, false
 		}
 	}
 }
 
-// cutKey returns the key of an object at which c is, and moves to its value.
+// cutKey returns the object key at c, and a cursor at its value.
 func cutKey(s syntax, c cursor) (key []byte, _ cursor) {
 	key, c.rest = cut(s, c.rest)
 	c, _ = s.step(c)
@@ -214,8 +215,8 @@ func (o *outline) field(key []byte) *fieldOutline {
 }
 
 // dropped returns the path of a set field in b that the type lacks, such as "Items[].Price", or "". It
-// ignores those for which isRetired, unless nil, returns true. For an element that an array has no room
-// for, the path ends with its index.
+// ignores those for which isRetired, unless nil, returns true. For an element beyond the length of an
+// array, the path ends with its index.
 func (o *outline) dropped(b []byte, isRetired func(path string) bool) string {
 	if o == nil {
 		return ""
@@ -225,12 +226,12 @@ func (o *outline) dropped(b []byte, isRetired func(path string) bool) string {
 	return path
 }
 
-// droppedInFirst is dropped for the value with which b begins, whose own path is at. If it finds no field,
-// it returns what follows the value.
+// droppedInFirst is like dropped for the first value in b, whose path is at. If it finds no field, it
+// returns the bytes after the value.
 func (o *outline) droppedInFirst(b, at []byte, isRetired func(string) bool) (path string, rest []byte) {
 	s := o.syntax
-	form, c := s.enter(b)
-	if form == scalarForm {
+	class, c := s.enter(b)
+	if class == scalarClass {
 		if i := o.array.droppedByte(s, b); i >= 0 {
 			return indexPath(at, i), nil
 		}
@@ -242,16 +243,17 @@ func (o *outline) droppedInFirst(b, at []byte, isRetired func(string) bool) (pat
 		}
 		if index := c.index - 1; o.array != nil && index >= o.array.length {
 			var value []byte
-			if value, c.rest = cut(s, c.rest); o.array.isSet(s, value) {
+			value, c.rest = cut(s, c.rest)
+			if o.array.isSet(s, value) {
 				path = indexPath(at, index)
 			}
 			continue
 		}
 		var key []byte
-		if form == objectForm {
+		if class == objectClass {
 			key, c = cutKey(s, c)
 		}
-		inner, isField := o.elem, o.fields != nil && form == objectForm
+		inner, isField := o.elem, o.fields != nil && class == objectClass
 		var f *fieldOutline
 		if isField {
 			f = o.field(key)
@@ -303,15 +305,15 @@ func (o *outline) rewrite(b []byte, edit editFunc) []byte {
 	return out
 }
 
-// rewriteFirst is rewrite for the value with which b begins. It also returns what follows the value, and
+// rewriteFirst is like rewrite for the first value in b. It also returns the bytes after the value, and
 // whether it is a struct without a set field. o may be nil.
 func (o *outline) rewriteFirst(s syntax, b []byte, edit editFunc) (out, rest []byte, isEmpty bool) {
-	form, c := s.enter(b)
-	if o == nil || form == scalarForm {
+	class, c := s.enter(b)
+	if o == nil || class == scalarClass {
 		out, rest = cut(s, b)
 		return out, rest, false
 	}
-	isStruct := o.fields != nil && form == objectForm
+	isStruct := o.fields != nil && class == objectClass
 	var items [][]byte
 	var entries []entry
 	for isItem := false; ; {
@@ -319,7 +321,7 @@ func (o *outline) rewriteFirst(s syntax, b []byte, edit editFunc) (out, rest []b
 			break
 		}
 		var e entry
-		if form == objectForm {
+		if class == objectClass {
 			e.key, c = cutKey(s, c)
 		}
 		if isStruct {
@@ -328,7 +330,7 @@ func (o *outline) rewriteFirst(s syntax, b []byte, edit editFunc) (out, rest []b
 			continue
 		}
 		e.value, c.rest, _ = o.elem.rewriteFirst(s, c.rest, edit)
-		if form == objectForm {
+		if class == objectClass {
 			items = append(items, e.key)
 		}
 		items = append(items, e.value)
@@ -340,11 +342,11 @@ func (o *outline) rewriteFirst(s syntax, b []byte, edit editFunc) (out, rest []b
 		}
 	}
 	mark := b[:len(b)-len(unmarked(s, b))]
-	return withPrefix(mark, s.join(form, items)), c.rest, isEmpty
+	return withPrefix(mark, s.join(class, items)), c.rest, isEmpty
 }
 
-// rewriteField returns the entry for a key of the struct o and the value with which b begins, and what
-// follows that.
+// rewriteField returns the entry for a key of the struct o and the first value in b. It also returns
+// the bytes after that value.
 func (o *outline) rewriteField(s syntax, key, b []byte, edit editFunc) (e entry, rest []byte) {
 	e = entry{field: o.field(key), key: key}
 	var inner *outline
@@ -357,6 +359,7 @@ func (o *outline) rewriteField(s syntax, key, b []byte, edit editFunc) (e entry,
 	return e, rest
 }
 
+// withPrefix returns prefix followed by b. It modifies neither.
 func withPrefix(prefix, b []byte) []byte {
 	if len(prefix) == 0 {
 		return b

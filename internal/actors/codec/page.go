@@ -62,7 +62,7 @@ func (p *Page) Encode(ptr any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return join(p.header(e.annotation), e.value), nil
+	return withPrefix(p.header(e.annotation), e.value), nil
 }
 
 // Stores reports whether page is decoded as a new page for the addressable v would be. It is for a value
@@ -86,7 +86,8 @@ type encoded struct {
 }
 
 func (p *Page) encode(v reflect.Value) (e encoded, err error) {
-	if e.value, err = p.marshal(v); err != nil || p.layout.isExact {
+	e.value, err = p.marshal(v)
+	if err != nil || p.layout.isExact {
 		return e, err
 	}
 	if bytes.HasPrefix(e.value, p.marker()) {
@@ -97,18 +98,22 @@ func (p *Page) encode(v reflect.Value) (e encoded, err error) {
 		var s scanner
 		s.scan(p.layout, v)
 		e.isTooDeep = s.isTooDeep
-	} else if e.annotation, err = n.annotate(p.layout, v, unchanged); !errors.Is(err, errMustDecode) {
-		e.hasUnportableTime = n.hasUnportableTime
-		return e, err
+	} else {
+		e.annotation, err = n.annotate(p.layout, v, unchanged)
+		if !errors.Is(err, errMustDecode) {
+			e.hasUnportableTime = n.hasUnportableTime
+			return e, err
+		}
 	}
-	if e.decoded, err = p.unmarshal(e.value); err != nil || e.isTooDeep {
+	e.decoded, err = p.unmarshal(e.value)
+	if err != nil || e.isTooDeep {
 		return e, err
 	}
 	e.annotation, err = n.annotate(p.layout, v, e.decoded)
 	return e, err
 }
 
-// marshal is like Codec.Marshal, but spares the trial of marshalChecked. encode decodes where that is needed.
+// marshal is like Codec.Marshal, but skips the trial decode of marshalChecked. encode decodes where that is needed.
 func (p *Page) marshal(v reflect.Value) (b []byte, err error) {
 	ptr := v.Addr()
 	c := p.layout.codec
@@ -150,10 +155,11 @@ func (p *Page) Settle(v reflect.Value, o SettleOptions) (page []byte, isRewritte
 	if !o.OmitsAnnotations {
 		header = p.header(e.annotation)
 	}
-	if header == nil && e.annotation != nil { // what it has is lost, and v must lose it now
+	if header == nil && e.annotation != nil { // the annotation is not stored, so v must lose what it holds
 		e.annotation = nil
 		if !e.decoded.IsValid() {
-			if e.decoded, err = p.unmarshal(e.value); err != nil {
+			e.decoded, err = p.unmarshal(e.value)
+			if err != nil {
 				return nil, false, err
 			}
 		}
@@ -172,7 +178,7 @@ func (p *Page) Settle(v reflect.Value, o SettleOptions) (page []byte, isRewritte
 	case e.hasUnportableTime:
 		r.set(v, unchanged)
 	}
-	return join(header, e.value), e.decoded.IsValid() || e.hasUnportableTime, nil
+	return withPrefix(header, e.value), e.decoded.IsValid() || e.hasUnportableTime, nil
 }
 
 // Fingerprint returns the fingerprint of the addressable v. It adds the memory that v refers to to aliases,

@@ -8,42 +8,45 @@ import (
 	"strconv"
 )
 
-// form is the outer shape of an encoded value.
-type form uint8
+// valueClass tells whether an encoded value is a scalar, a list or an object.
+type valueClass uint8
 
 const (
-	scalarForm form = iota
-	listForm
-	objectForm // a struct or a map; its items are keys and values in turn
+	scalarClass valueClass = iota
+	listClass
+	objectClass // a struct or a map; its items alternate between keys and values
 )
 
-// A syntax takes CBOR or JSON apart without decoding it, and keeps the bytes and the order of the
-// parts. Except for isValid, its methods require valid input.
+// A syntax splits CBOR or JSON into its items without decoding them, so they keep their bytes and
+// their order. Except for isValid, its methods require valid input.
 type syntax interface {
 	isValid(b []byte) bool
-	// enter returns the form of the value with which b begins. Unless it is a scalar, step finds its items.
-	enter(b []byte) (form, cursor)
-	// step moves to the next item, or reports that there is none and moves past the list or object.
+	// enter returns the class of the first value in b. For a list or an object, it also returns a
+	// cursor before the first item.
+	enter(b []byte) (valueClass, cursor)
+	// step moves c to the next item. After the last one, it moves c past the list or object, and
+	// returns false.
 	step(c cursor) (_ cursor, isItem bool)
-	// size returns the size of the value with which b begins.
+	// size returns the size of the first value in b.
 	size(b []byte) int
 	// join is the inverse of split.
-	join(f form, items [][]byte) []byte
+	join(class valueClass, items [][]byte) []byte
 	// name returns the text of a key.
 	name(key []byte) []byte
 	// isZero reports whether a scalar is null, false, 0 or an empty text.
 	isZero(b []byte) bool
 	null() string
-	// mark returns a prefix for values that decoders ignore.
+	// mark returns bytes that may precede any value, and that decoders ignore.
 	mark() string
 }
 
-// A cursor is a position in a list or an object. Its user reads each item, and sets rest to what follows.
-// So nobody needs an item's size before reading it, which would read a deep value once for each level.
+// A cursor is a position in a list or an object. After each step, the caller reads the item and sets
+// rest to the bytes after it. If step measured the item instead, a nested value would be read once
+// for each level.
 type cursor struct {
 	rest  []byte
 	index int // of the item that step finds next
-	count int // of the items, if the encoding says that first; otherwise -1
+	count int // of the items; -1 if the encoding does not begin with it
 }
 
 func syntaxOf(c Codec) syntax {
@@ -53,24 +56,24 @@ func syntaxOf(c Codec) syntax {
 	return cborSyntax{}
 }
 
-// cut returns the value with which b begins, and what follows it.
+// cut returns the first value in b, and the bytes after it.
 func cut(s syntax, b []byte) (value, rest []byte) {
 	size := s.size(b)
 	return b[:size:size], b[size:]
 }
 
-// split returns the form of b and all its items.
-func split(s syntax, b []byte) (f form, items [][]byte) {
-	f, c := s.enter(b)
-	if f == scalarForm {
-		return f, nil
+// split returns the class of b and all its items.
+func split(s syntax, b []byte) (class valueClass, items [][]byte) {
+	class, c := s.enter(b)
+	if class == scalarClass {
+		return class, nil
 	}
 	for c, isItem := s.step(c); isItem; c, isItem = s.step(c) {
 		var item []byte
 		item, c.rest = cut(s, c.rest)
 		items = append(items, item)
 	}
-	return f, items
+	return class, items
 }
 
 func unmarked(s syntax, b []byte) []byte { return bytes.TrimPrefix(b, []byte(s.mark())) }
@@ -78,11 +81,16 @@ func unmarked(s syntax, b []byte) []byte { return bytes.TrimPrefix(b, []byte(s.m
 // cborSyntax follows RFC 8949, section 3.
 type cborSyntax struct{}
 
-// The major types, in the three high bits of the first byte, and the values of its other bits.
+// The first byte of an item has the major type in its three high bits, and more information in the others.
 const (
-	cborUnsigned, cborBytes, cborText = 0x00, 0x40, 0x60
-	cborArray, cborMap, cborTag       = 0x80, 0xa0, 0xc0
-	cborSimple                        = 0xe0
+	cborUnsigned = iota << 5
+	cborNegative
+	cborBytes
+	cborText
+	cborArray
+	cborMap
+	cborTag
+	cborSimple
 
 	cborOneByte    = 24 // the argument follows in 1 byte; 25 to 27: in 2, 4 and 8
 	cborIndefinite = 31
@@ -128,20 +136,21 @@ func cborSize(b []byte) int {
 
 func (cborSyntax) isValid(b []byte) bool { return cborDecoder.Wellformed(b) == nil }
 
-func (s cborSyntax) enter(b []byte) (form, cursor) {
+func (s cborSyntax) enter(b []byte) (valueClass, cursor) {
 	b = unmarked(s, b)
 	major, n, size := cborHead(b)
-	f, c := listForm, cursor{rest: b[size:], count: int(n)}
+	class := listClass
+	c := cursor{rest: b[size:], count: int(n)}
 	if major == cborMap {
-		f = objectForm
+		class = objectClass
 		c.count *= 2
 	} else if major != cborArray {
-		return scalarForm, cursor{}
+		return scalarClass, cursor{}
 	}
 	if b[0]&0x1f == cborIndefinite {
 		c.count = -1
 	}
-	return f, c
+	return class, c
 }
 
 func (cborSyntax) step(c cursor) (cursor, bool) {
@@ -155,10 +164,12 @@ func (cborSyntax) step(c cursor) (cursor, bool) {
 
 func (cborSyntax) size(b []byte) int { return cborSize(b) }
 
-func (cborSyntax) join(f form, items [][]byte) []byte {
-	major, n := byte(cborArray), len(items)
-	if f == objectForm {
-		major, n = cborMap, n/2
+func (cborSyntax) join(class valueClass, items [][]byte) []byte {
+	major := byte(cborArray)
+	n := len(items)
+	if class == objectClass {
+		major = cborMap
+		n /= 2
 	}
 	var head []byte
 	switch {
@@ -178,7 +189,7 @@ func (cborSyntax) name(key []byte) []byte {
 	switch major, n, size := cborHead(key); major {
 	case cborUnsigned: // a field with the option keyasint
 		return strconv.AppendUint(nil, n, 10)
-	case cborUnsigned + 0x20:
+	case cborNegative:
 		return strconv.AppendInt(nil, -1-int64(n), 10)
 	case cborText:
 		return key[size:]
@@ -205,14 +216,14 @@ const jsonSpace = " \t\r\n"
 
 func (jsonSyntax) isValid(b []byte) bool { return json.Valid(b) }
 
-func (jsonSyntax) enter(b []byte) (form, cursor) {
+func (jsonSyntax) enter(b []byte) (valueClass, cursor) {
 	switch b = bytes.TrimLeft(b, jsonSpace); b[0] {
 	case '[':
-		return listForm, cursor{rest: b[1:], count: -1}
+		return listClass, cursor{rest: b[1:], count: -1}
 	case '{':
-		return objectForm, cursor{rest: b[1:], count: -1}
+		return objectClass, cursor{rest: b[1:], count: -1}
 	}
-	return scalarForm, cursor{}
+	return scalarClass, cursor{}
 }
 
 func (jsonSyntax) step(c cursor) (cursor, bool) {
@@ -241,9 +252,10 @@ func (jsonSyntax) size(b []byte) int {
 		case '[', '{':
 			depth++
 		case ']', '}':
-			if depth--; depth < 0 {
+			if depth == 0 {
 				return i
 			}
+			depth--
 		case ',', ':':
 			if depth == 0 {
 				return i
@@ -253,9 +265,9 @@ func (jsonSyntax) size(b []byte) int {
 	return len(b)
 }
 
-func (jsonSyntax) join(f form, items [][]byte) []byte {
+func (jsonSyntax) join(class valueClass, items [][]byte) []byte {
 	brackets, separators := "[]", ",,"
-	if f == objectForm {
+	if class == objectClass {
 		brackets, separators = "{}", ",:"
 	}
 	b := []byte{brackets[0]}

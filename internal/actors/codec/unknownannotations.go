@@ -20,7 +20,7 @@ func (p *Page) KeepUnknown(m *Merger, old, page []byte) []byte {
 	a, value, _ := p.split(page) // this program has encoded it
 	after := m.KeepUnknown(p.layout.t, before, value)
 	a = m.keepAnnotations(p.layout.t, annotated{oldAnnotation, before}, annotated{a, after})
-	return join(p.header(a), after)
+	return withPrefix(p.header(a), after)
 }
 
 // annotated is an encoded value with its annotation, which may be nil.

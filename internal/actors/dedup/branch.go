@@ -73,8 +73,7 @@ func currentBranch(e *protocol.Execute, now due.Wall) (b branch, isNew bool) {
 	}
 	// No other write of the key has this stamp. The time tells clusters apart.
 	id := hashName(now.Append([]byte(e.Next.String())))[:branchIDBytes]
-	until := now.Add(emptyBranchTTL)
-	return branch{id: id, lifetime: until.Append(until.Append(nil))}, true
+	return branch{id: id, lifetime: Lifetime(now.Add(emptyBranchTTL))}, true
 }
 
 // change returns the page change that stores b.

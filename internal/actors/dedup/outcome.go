@@ -88,6 +88,10 @@ func (o Outcome) ExpiresAt() due.Wall {
 	return due.WallIn(o[min(8, len(o)):])
 }
 
+// Lifetime returns the bytes with which a page under protocol.OutcomePrefix begins, if it expires and is
+// removed at the given time.
+func Lifetime(until due.Wall) []byte { return until.Append(until.Append(nil)) }
+
 // stamp returns the stamp of the write that has committed o.
 func (o Outcome) stamp() protocol.Stamp {
 	r := binenc.NewReader(o)

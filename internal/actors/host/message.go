@@ -31,14 +31,13 @@ func (m *Method) Encode(v any) ([]byte, error) {
 // EncodeAnswer encodes the answer that v points to. ctx is that of the handler.
 func (m *Method) EncodeAnswer(ctx context.Context, v any) ([]byte, error) {
 	body, err := m.d.Encode(v)
-	if t := Current(ctx); err == nil && t != nil && t.received != nil {
-		if to := t.received.ReplyTo; to != "" && !protocol.IsInternal(to) { // it is the message of that method
-			body = m.answerFields.Mark(body)
-		} else if to != "" { // a run of a workflow stores it
-			body = m.answerFields.MarkSet(body)
-		}
+	switch t := Current(ctx); {
+	case err != nil || t == nil || t.received == nil || t.received.ReplyTo == "":
+		return body, err
+	case protocol.IsInternal(t.received.ReplyTo): // a run of a workflow stores it
+		return m.answerFields.MarkSet(body), nil
 	}
-	return body, err
+	return m.answerFields.Mark(body), nil // it is the message of the method ReplyTo
 }
 
 // Decode decodes a message of m into the value that v points to. It fails if the message sets a field that
@@ -59,7 +58,7 @@ func (m *Method) DecodeStored(t *Turn, body []byte, v any) error {
 // IsRetired reports whether a stored message of m may lose the field at a path. See
 // membership.Placement.IsRetired.
 func (m *Method) IsRetired(t *Turn, path string) bool {
-	return t.i.h.cfg.Caller.Placement().IsRetired(m.d.Name, membership.Field{Of: membership.OfMessage + m.Name, Path: path})
+	return t.i.h.placement().IsRetired(m.d.Name, membership.Field{Of: membership.OfMessage + m.Name, Path: path})
 }
 
 // runsStoredMessage reports whether the turn belongs to a durable message or a reminder.
@@ -75,13 +74,13 @@ func (m *Method) decode(t *Turn, body []byte, v any, isRetired func(path string)
 	if path == "" {
 		return nil
 	}
-	const lacks = "the message of %s sets the field %.128q, which %s lacks in this member's program; %s"
+	const format = "the message of %s sets the field %.128q, which %s lacks in this member's program; %s"
 	typ := reflect.TypeOf(v).Elem()
 	// As with a new method, the call is not wrong during a rollout, and a durable message must wait.
-	if t != nil && m.mayBeKnown(t.i.h.cfg.Caller.Placement(), path) {
-		return protocol.Errorf(protocol.AppUnavailable, lacks, m.Name, path, typ, "try again when all members have the field")
+	if t != nil && m.mayBeKnown(t.i.h.placement(), path) {
+		return protocol.Errorf(protocol.AppUnavailable, format, m.Name, path, typ, "try again when all members have the field")
 	}
-	return protocol.Errorf(protocol.AppBadBody, lacks, m.Name, path, typ, "leave the field unset, or add it to the program")
+	return protocol.Errorf(protocol.AppBadBody, format, m.Name, path, typ, "leave the field unset, or add it to the program")
 }
 
 // IsSameMessage reports whether two encoded messages of m set the same fields to the same values. Programs

@@ -2,7 +2,6 @@ package host
 
 import (
 	"slices"
-	"strings"
 
 	"chainmail/coordinator/membership"
 )
@@ -11,7 +10,7 @@ import (
 
 // StartNumber returns the membership.Member.Start of this member.
 func (t *Turn) StartNumber() uint64 {
-	self, _ := t.i.h.cfg.Caller.Placement().Member(t.Member())
+	self, _ := t.i.h.placement().Member(t.Member())
 	return self.Start
 }
 
@@ -24,8 +23,8 @@ func (t *Turn) IsStartOfOther(start uint64) bool {
 // OthersHaveField reports whether another member has registered a field that this one lacks, and whose
 // name ends the path. It looks at all types that both have, because a value may have come from any.
 func (t *Turn) OthersHaveField(path string) bool {
-	name := func(path string) string { return path[strings.LastIndex(path, ".")+1:] }
-	p := t.i.h.cfg.Caller.Placement()
+	name := membership.Field{Path: path}.Name()
+	p := t.i.h.placement()
 	self, _ := p.Member(t.Member())
 	own, _ := p.TypesOf(self)
 	for _, m := range t.otherMembers() {
@@ -33,7 +32,7 @@ func (t *Turn) OthersHaveField(path string) bool {
 		for _, theirs := range types {
 			i := slices.IndexFunc(own, func(mine membership.Type) bool { return mine.Name == theirs.Name })
 			isMissing := func(f membership.Field) bool {
-				return name(f.Path) == name(path) && !slices.Contains(own[i].Fields, f)
+				return f.Name() == name && !slices.Contains(own[i].Fields, f)
 			}
 			if i >= 0 && slices.ContainsFunc(theirs.Fields, isMissing) {
 				return true
@@ -45,7 +44,7 @@ func (t *Turn) OthersHaveField(path string) bool {
 
 // otherMembers leaves out a standby that is down, because it may never return.
 func (t *Turn) otherMembers() []membership.Member {
-	p := t.i.h.cfg.Caller.Placement()
+	p := t.i.h.placement()
 	return slices.DeleteFunc(slices.Clone(p.Members), func(m membership.Member) bool {
 		return m.ID == t.Member() || m.Down && !p.Places(m.ID)
 	})

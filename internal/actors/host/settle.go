@@ -9,16 +9,22 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// Each call must see the state that it would see after a move, although the activation keeps its Go values.
-// So a write leaves each field as its page will be decoded (codec.Page.Settle), and sharing no memory with
-// another (unshareFields). The next call checks by their fingerprints that the fields are still so, and decodes
-// only those that a query or other code has changed. Containers need none of this: they decode on each read.
+// An activation keeps its Go values between calls. Yet each call must see what it would see after a move,
+// when the state is decoded from its pages. Three steps ensure that:
+//
+//  1. A write copies the memory that fields share (unshareFields).
+//  2. It sets each changed field to the value that its page decodes to (codec.Page.Settle), and records a
+//     fingerprint of it.
+//  3. The next call compares the fingerprints. It decodes again the fields that a query or other code has
+//     changed (restoreScanned).
+//
+// Containers need none of this, because they decode an entry on each read.
 
 // maxInlineFields is the number of fields whose fingerprints a write keeps on its stack.
 const maxInlineFields = 16
 
-// isScanned reports whether only a fingerprint detects the changes of a field. A shallow copy of it would
-// change too.
+// isScanned reports whether a field needs a fingerprint. It has pointers, so a comparison with a shallow
+// copy would miss changes.
 func (f *field) isScanned() bool { return !f.isContainer && !f.isComparable }
 
 // hasCache reports whether the state has a field that is not stored, and that may point into the others.
@@ -45,7 +51,7 @@ func (s *state) settleOptions(f *field) codec.SettleOptions {
 
 func (s *state) value(f *field) reflect.Value { return s.ptr.Elem().FieldByIndex(f.index) }
 
-// isStored reports whether the page of field i describes the value with the given fingerprint.
+// isStored reports whether field i had the given fingerprint when its page was last written or read.
 func (s *state) isStored(i int, fingerprint codec.Fingerprint) bool {
 	return s.fingerprints != nil && s.fingerprints[i].Matches(fingerprint)
 }
@@ -60,34 +66,44 @@ func (s *state) setFingerprint(i int, fingerprint codec.Fingerprint) {
 	s.fingerprints[i] = fingerprint
 }
 
-// activate prepares a state that was just loaded for its first call. changes are those of Migrate, which
-// readers run too, and so without knowing the cluster version. It removes what that version does not allow.
+// activate prepares a state that was just loaded for its first call. changes are those of Migrate.
 func (s *state) activate(cluster int, changes []protocol.Change) error {
 	s.omitsAnnotations = cluster < upgrade.Annotations
 	for i := range s.d.plan {
-		f := &s.d.plan[i]
-		for k := 0; s.omitsAnnotations && k < len(changes); k++ {
-			ch := &changes[k]
-			if !f.has(ch.Name) {
-				continue
-			}
-			data := s.withoutAnnotation(i, ch.Name, ch.Data)
-			if len(data) == len(ch.Data) {
-				continue
-			}
-			ch.Data = data
-			s.recent.add(changes[k : k+1])
-			if !f.isContainer {
-				if err := s.decodeField(*f); err != nil {
-					return err
-				}
+		// Migrate has written annotations in any case, because readers run it without a cluster version.
+		if s.omitsAnnotations {
+			if err := s.removeAnnotations(i, changes); err != nil {
+				return err
 			}
 		}
-		if f.isScanned() {
+		if f := &s.d.plan[i]; f.isScanned() {
 			s.setFingerprint(i, f.page.Fingerprint(s.value(f), nil))
 		}
 	}
 	s.last.Set(s.ptr.Elem())
+	return nil
+}
+
+// removeAnnotations removes the annotations from the changes of field i, and decodes the field again.
+func (s *state) removeAnnotations(i int, changes []protocol.Change) error {
+	f := &s.d.plan[i]
+	for k, ch := range changes {
+		if !f.has(ch.Name) {
+			continue
+		}
+		data := s.withoutAnnotation(i, ch.Name, ch.Data)
+		if len(data) == len(ch.Data) {
+			continue
+		}
+		changes[k].Data = data
+		s.recent.add(changes[k : k+1])
+		if f.isContainer {
+			continue
+		}
+		if err := s.decodeField(*f); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -128,7 +144,10 @@ func (s *state) restoreScanned() (isCacheStale bool, _ error) {
 		if !f.isScanned() || s.isStored(i, f.page.Fingerprint(s.value(f), nil)) {
 			continue
 		}
-		if page, ok := s.page(f.name); !f.hasCache || !ok || !f.page.Stores(page, s.value(f)) {
+		// A reload is expensive with a cache, so check first whether the stored content has changed.
+		page, hasPage := s.page(f.name)
+		isUnchanged := f.hasCache && hasPage && f.page.Stores(page, s.value(f))
+		if !isUnchanged {
 			if err := s.decodeField(*f); err != nil {
 				return false, err
 			}

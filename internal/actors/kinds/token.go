@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/binenc"
 	"chainmail/internal/upgrade"
@@ -32,8 +33,7 @@ func tokenOfState(state protocol.Pages) (uint64, error) {
 	return token, nil
 }
 
-// keptToken returns the token in protocol.KeptTokenPage. It follows the two times by which the page
-// expires like an outcome.
+// keptToken returns the token in protocol.KeptTokenPage. It follows the page's dedup.Lifetime.
 func keptToken(state protocol.Pages) uint64 {
 	data, _ := state.Data(protocol.KeptTokenPage)
 	return uint64(due.WallIn(data[min(16, len(data)):]))
@@ -53,7 +53,7 @@ func KeepToken(e *protocol.Execute, token uint64, now due.Wall) []protocol.Chang
 	}
 	issuedAt := due.Wall(min(token, math.MaxInt64/1000) * 1000) // tokens count microseconds
 	until := max(issuedAt, now).Add(keptTokenTTL)
-	data := binary.BigEndian.AppendUint64(until.Append(until.Append(nil)), token)
+	data := binary.BigEndian.AppendUint64(dedup.Lifetime(until), token)
 	return []protocol.Change{{Name: protocol.KeptTokenPage, Data: data}}
 }
 
