@@ -27,7 +27,8 @@ var (
 	// never accepted again.
 	ErrSuperseded = member.ErrSuperseded
 	// ErrTypes means that an actor type in this member's binary does not fit the cluster's: in its
-	// replica count, its schema version, its stored fields or its unique indexes. The text says what to do.
+	// replica count, its schema version, its stored fields or its unique indexes. Or its Migrate fails
+	// for many stored states. The text says what to do.
 	ErrTypes = member.ErrTypes
 	// ErrClusterVersion means that this member's binary does not support the cluster version. The
 	// error names a binary that does.

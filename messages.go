@@ -28,8 +28,9 @@ type Messages interface {
 	DiscardQueue(ctx context.Context, from, to admin.Address) error
 
 	// Pause stops the delivery of all messages until Resume. Handlers can still send some. Calls with a new
-	// idempotency key fail with rpc.ErrUnavailable. Pause before you restore keys that exchange messages. Both
-	// methods need a Raft leader, and may also fail as those of Coordinator do.
+	// idempotency key fail with rpc.ErrUnavailable, and repeats with rpc.ErrUnknownOutcome. Pause before you
+	// restore keys that exchange messages. Both methods need a Raft leader, and may also fail as those of
+	// Coordinator do.
 	Pause(ctx context.Context) error
 	Resume(ctx context.Context) error
 }

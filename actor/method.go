@@ -44,7 +44,8 @@ type MethodOption uint8
 // and all clients get rpc.ErrRejected, whatever their permissions, also if they set or run a cron job
 // for the method. OpenAPI omits it.
 //
-// If the HTTP API has no tokens and no certificates, each of its callers has the right operate.
+// If the HTTP API has no tokens and no certificates, each caller that it admits has the right operate. On
+// Linux, an agent then admits only its own user and root.
 //
 // During a rollout, a method is private as long as any member defines it so. Private does not hide
 // the state from those who may watch it.

@@ -80,8 +80,8 @@ func (t *Turn) Stop() { t.t.Stop() }
 // state is not enough for those, because a delete, a restore or a declared loss would set it back.
 //
 // The numbers are not consecutive. They are at least the Unix time in microseconds, so they fit into
-// the 53 bits of a JSON number. A deleted key keeps its last number until the clock is 30 days past it. After
-// a declared loss, the next number is higher provided that the cluster time has passed the lost one.
+// the 53 bits of a JSON number. A deleted key keeps its last number for at least 30 days. After that, or
+// after a declared loss, the next number is higher because the cluster time has advanced.
 //
 // In a query, NextToken makes the query fail.
 func (t *Turn) NextToken() uint64 { return t.t.NextToken() }

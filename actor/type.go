@@ -15,8 +15,8 @@ type Options[S any] struct {
 	// the type is already in use with a different count.
 	Replicas int
 	// Pinned keys have a single copy, on the member named in the key: "key@member". They never
-	// move, and are unavailable while that member is down. They are lost if it leaves permanently
-	// or restarts without a store. Replicas must be 0 or 1.
+	// move, and are unavailable while that member is down. They are lost if it restarts without its
+	// store, or if an operator accepts their loss to remove it. Replicas must be 0 or 1.
 	Pinned bool
 	// LocalReads lets the owner answer queries without contacting the other replicas. Answers may
 	// be up to 2 seconds stale; see rpc.ReadLocal.

@@ -11,7 +11,7 @@ type IndexStatus struct {
 	Failed    int      `json:"failed,omitempty"`     // of Indexed: queries may miss them, or their unique value is a duplicate
 	Problem   string   `json:"problem,omitempty"`    // names one of the failed or unindexed keys, and the reason
 	MissingOn []string `json:"missing_on,omitempty"` // members whose program lacks the index; the build waits for them
-	Excluded  []string `json:"excluded,omitempty"`   // members that lack this enforced index, and so own no keys
+	Excluded  []string `json:"excluded,omitempty"`   // members that own no keys, because they lack it or find other values
 	Silent    []string `json:"silent,omitempty"`     // members that did not answer, and whose copies are not counted
 }
 

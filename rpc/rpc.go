@@ -55,7 +55,7 @@ type Option func(Request) Request
 // period, 24 hours by default, a repeat returns the first outcome, an error of the handler included. With
 // another method or message, the error is ErrKeyReused. So the message must not contain anything that
 // differs between attempts, such as the time. A repeat may come from another version of the
-// program. Only the fields that are set are compared, so its type of the message may have more or fewer others.
+// program. Only the fields that are set are compared, so the two versions may differ in the others.
 //
 // ErrUnavailable, ErrOverloaded and a HandlerError with IsNotFinal are no outcomes, so a repeat runs.
 // A call that has failed with ErrUnknownOutcome may still run later. Repeat it to get its outcome.

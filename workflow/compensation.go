@@ -22,8 +22,8 @@ import (
 // fails may have had its effect too.
 //
 // It begins only when no attempt of the run's steps is running any more, on any member. That includes
-// attempts that have timed out, and those of a former owner. A member that has stopped, was removed,
-// or was unreachable for 5 minutes runs none. Info.WaitsFor names the step, and Workflow.Skip ends the wait.
+// attempts that have timed out, and those of a former owner. It waits for at most 5 minutes for a member
+// that is unreachable or was closed. Info.WaitsFor names the step, and Workflow.Skip ends the wait.
 //
 // Compensations run one at a time, in the reverse order of their steps. Each is retried until it
 // succeeds or an operator calls Workflow.Skip. Meanwhile the run is Compensating, or Paused after an

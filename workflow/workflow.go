@@ -309,9 +309,9 @@ func (w *Workflow[In, Out]) Result(ctx context.Context, a actor.Asker, id string
 // open ones are interrupted: waits end, children are canceled, and calls that have not taken effect
 // are withdrawn. The contexts of attempts are canceled. The run is then compensated, and ends as Canceled.
 //
-// Compensations wait until all attempts have returned; without any, the run waits for a minute. If
-// they may follow, the run also learns the outcome of a running Step that has none: its context is
-// canceled only after two minutes, and it gets another attempt if one was lost or has timed out.
+// If no compensation can follow, attempts have a minute to return. Otherwise the run waits until they
+// have returned, and learns the outcome of a running Step that has no compensation. The context of that
+// step is canceled only after two minutes, and it gets another attempt if one was lost or has timed out.
 //
 // Cancel comes too late if a Pivot has begun, or if the function has returned. It also does if all
 // open steps still succeed, and the function then succeeds without another step, which that of a
