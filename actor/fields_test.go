@@ -170,7 +170,7 @@ func TestReplyWaitsForItsField(t *testing.T) {
 		if _, err := ask.Ask(t.Context(), c, keys[1], keys[0]); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // an old owner that did not wait would run the reply meanwhile
 		c.deploy(after, 1, 2)
 		testenv.Eventually(t, "the answer has run as a dry run", func() bool {
 			s, _ := get.Ask(t.Context(), c, keys[1], actor.None{})

@@ -107,6 +107,8 @@ func TestIndexIsRebuiltForAKeyThatIsWrittenDuringTheRollout(t *testing.T) {
 					ada += "+"
 				}
 				setUser(t, r, ada, user{Mail: "TAKEN"}, nil)
+				// One of the two may be outside the write's quorum, and a trial follows its write.
+				testenv.Eventually(t, "both dispute the index", func() bool { return len(r.status().Excluded) == 2 })
 				r.Stop(2)
 				wantNeverWrong(t, next, r.Node(0), ada, "taken")
 				r.Restart(2)
@@ -258,7 +260,8 @@ func TestCanaryWithBrokenMigrateIsRefused(t *testing.T) {
 					setUser(t, r, fmt.Sprint(age), user{Mail: fmt.Sprint(age), Age: age}, nil)
 				}
 				r.next = broken
-				wantRefused(t, r.Cluster, 0, "Migrate of type user fails for 3 of 4 states", "too old")
+				// A member that refills may be refused before it has all four states.
+				wantRefused(t, r.Cluster, 0, "Migrate of type user fails for", "too old")
 				r.next = indexedUsers("mail")
 				r.Restart(0)
 				r.Settle()

@@ -19,6 +19,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/dedup"
+	"chainmail/internal/machine"
 	"chainmail/internal/member"
 	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
@@ -162,6 +163,53 @@ func TestOneWayCallsWaitForTheirRecords(t *testing.T) {
 	})
 }
 
+// killOthers kills the members that are no replicas of a key of the type tickets, and waits until its owner
+// has noticed that.
+func killOthers(t *testing.T, c *chainmailtest.Cluster, owner *chainmail.Node, key string) {
+	replicas := must(owner.Admin().Locate("tickets", key)).Replicas
+	for i := range c.Len() {
+		if id := c.Node(i).ID(); !slices.Contains(replicas, id) {
+			c.Kill(i)
+			testenv.Eventually(t, id+" is unreachable", func() bool { return member.Of(owner).Unreachable(id) })
+		}
+	}
+}
+
+// At cluster version 1, records have replicas of their own. A call whose record has no majority fails, and
+// delays no other call of its actor.
+func TestUnavailableRecordOfVersion1StopsOnlyItsCall(t *testing.T) {
+	x := newTickets(actor.Options[steps]{})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 5, Config: func(_ int, c *chainmail.Config) {
+			machine.Of(c).Supports = struct{ Oldest, Newest int }{1, 1}
+		}})
+		x.wantEachOnce(t, "at first", c, 2*ticketsKept)
+		x.awaitMoves(t, c)
+		owner := c.Node(c.Owner("tickets", x.key))
+		killOthers(t, c, owner, x.key)
+		var succeeded, failed atomic.Int32
+		var wg sync.WaitGroup
+		for id := range 100 {
+			wg.Go(func() {
+				switch _, err := x.take.Ask(t.Context(), owner, x.key, 0, rpc.WithIdempotencyKey(fmt.Sprint("new", id))); {
+				case err == nil:
+					succeeded.Add(1)
+				case errors.Is(err, rpc.ErrUnknownOutcome):
+					failed.Add(1)
+				default:
+					t.Errorf("got %v, want an unknown outcome, because an earlier call may have run", err)
+				}
+			})
+		}
+		synctest.Wait() // the calls wait for their records
+		must(x.take.Ask(within(t, 100*time.Millisecond), owner, x.key, 0))
+		wg.Wait()
+		if succeeded.Load() == 0 || failed.Load() == 0 {
+			t.Errorf("got %d successes and %d failures, want both", succeeded.Load(), failed.Load())
+		}
+	})
+}
+
 // Calls need no member but the replicas of their actor, however many outcomes it has. That also holds during a
 // snapshot, for which the actor cannot store its pre-image.
 func TestKeyedCallsNeedOnlyTheReplicasOfTheirActor(t *testing.T) {
@@ -173,16 +221,10 @@ func TestKeyedCallsNeedOnlyTheReplicasOfTheirActor(t *testing.T) {
 				c := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 5})
 				x.key = strings.Repeat("k", protocol.DefaultName-3) + "@" + c.Node(0).ID()
 				x.wantEachOnce(t, "at first", c, 2*ticketsKept)
-				time.Sleep(time.Second) // the outcomes move
+				x.awaitMoves(t, c)
 				owner := c.Node(c.Owner("tickets", x.key))
-				replicas := must(owner.Admin().Locate("tickets", x.key)).Replicas
 				must(member.Of(owner).BeginSnapshot(t.Context()))
-				for i := range c.Len() {
-					if !slices.Contains(replicas, c.Node(i).ID()) {
-						c.Kill(i)
-					}
-				}
-				time.Sleep(3 * time.Second)
+				killOthers(t, c, owner, x.key)
 				for id := range calls {
 					must(x.take.Ask(t.Context(), owner, x.key, 0, rpc.WithIdempotencyKey(fmt.Sprint(id))))
 				}

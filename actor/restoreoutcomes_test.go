@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -39,6 +40,25 @@ func restoreKeys(t *testing.T, c *chainmailtest.Cluster, keys []raw.SavedKey, ov
 	}
 }
 
+// awaitMoves waits until the actor has moved the outcomes that it cannot keep.
+func (x tickets) awaitMoves(t *testing.T, c *chainmailtest.Cluster) {
+	t.Helper()
+	hasTooMany := func(item raw.Item) bool {
+		size := 0
+		for name, data := range item.Pages {
+			if protocol.IsOutcomePage(name) {
+				size += protocol.PageSize(name, data)
+			}
+		}
+		return size > dedup.MaxKeptOutcomeBytes
+	}
+	testenv.Eventually(t, "the outcomes have moved to records", func() bool {
+		must(x.count.Ask(t.Context(), c, x.key, actor.None{})) // only a message begins a move
+		page := must(member.Of(c.Any()).List(t.Context(), raw.ListQuery{Type: "tickets", Prefix: x.key, Backup: true}))
+		return !slices.ContainsFunc(page.Items, hasTooMany)
+	})
+}
+
 // deleteKey deletes a key as an operator does.
 func deleteKey(t *testing.T, c *chainmailtest.Cluster, typ, name string) {
 	q := protocol.Request{Key: protocol.Key{Type: typ, Name: name}, Method: protocol.DeleteMethod}
@@ -59,7 +79,7 @@ func TestRestoreKeepsOutcomesWithTheirEffects(t *testing.T) {
 		for id := i * part; id < (i+1)*part; id++ {
 			x.number(t, c, id)
 		}
-		time.Sleep(time.Second) // the outcomes move
+		x.awaitMoves(t, c)
 	}
 	// c has run the parts 0 and 1, and first was saved between them. The result is the cluster to check.
 	for name, restore := range map[string]func(t *testing.T, c cluster, first []raw.SavedKey) cluster{
@@ -169,15 +189,15 @@ func TestRestoreKeepsOutcomesOfKeptMessages(t *testing.T) {
 				call("saved")
 				saved := saveType(t, c, "tickets")
 				call("later")
-				time.Sleep(time.Second) // a large outcome moves
-				x.number(t, c, 0)       // sends nothing
+				x.awaitMoves(t, c)
+				x.number(t, c, 0) // sends nothing
 				deleteKey(t, c, "tickets", "k")
 				restoreKeys(t, c, saved, test.overwrite)
 
 				call("saved")
 				call("later")
 				x.number(t, c, 0)
-				time.Sleep(2 * time.Minute)
+				c.Skip(2 * time.Minute)
 				if n := must(x.count.Ask(ctx, c, "payee", actor.None{})); n != 2 {
 					t.Errorf("got %d payments, want 2", n)
 				}
@@ -285,7 +305,7 @@ func TestSnapshotHasOutcomesThatMoveBetweenItsReads(t *testing.T) {
 			}
 			far := member.Of(c.Node(0))
 			q := raw.SnapshotQuery{Types: []string{"padded"}, Snapshot: must(far.BeginSnapshot(t.Context()))}
-			time.Sleep(time.Second) // all members learn of the snapshot
+			c.Settle() // all members learn of the snapshot
 			for _, near := range []int{1, 2} {
 				c.Delay(0, near, roundTrip/2)
 				c.Delay(near, 0, roundTrip/2)

@@ -13,6 +13,8 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
+	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
 	"chainmail/internal/upgrade"
@@ -35,7 +37,10 @@ func (s *scene) addOnce(first, last int) {
 	if got, err := counters.Add(ctx, "n", 0); got != int64(last) || err != nil {
 		s.t.Fatalf("got the count %d, %v, want %d", got, err, last)
 	}
-	time.Sleep(time.Second) // the outcomes move
+	testenv.Eventually(s.t, "the outcomes have moved to records", func() bool {
+		page, _ := member.Of(s.Any()).List(ctx, raw.ListQuery{Type: "counter", Backup: true})
+		return len(page.Items) == 1 && len(page.Items[0].Pages) < manyCalls
+	})
 }
 
 // A snapshot of one type has the records of its actors, and the restore of one actor brings them along. That
@@ -92,7 +97,7 @@ func TestSnapshotWithoutItsRecordsIsNoSuccess(t *testing.T) {
 		s.expect("snapshot verify "+file, exitFailed, "lacks some outcomes")
 		s.expect("snapshot restore "+file, exitFailed, "1 key restored", "lacks some outcomes")
 		s.expect("kv get k", exitOK, "value")
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the missing outcomes expire
 		s.expect("snapshot verify "+file, exitOK)
 	})
 }
@@ -117,13 +122,13 @@ func TestRestoredRunRepeatsItsUndoneCall(t *testing.T) {
 		if err := transfer.Start(t.Context(), s, "run", 23); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second)
+		s.Skip(0)
 		file := filepath.Join(t.TempDir(), "snapshot")
 		s.expect("snapshot save "+file, exitOK)
-		time.Sleep(2 * time.Second)
+		s.Skip(2 * time.Second)
 		s.expect("counter get to", exitOK, "123")
 		s.expect("snapshot restore --overwrite --yes "+file, exitOK, "2 keys restored")
-		time.Sleep(time.Minute)
+		s.Skip(2 * time.Second)
 		s.expect("counter get to", exitOK, "123")
 	})
 }

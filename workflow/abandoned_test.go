@@ -132,7 +132,9 @@ func TestCloseDoesNotDelayACompensation(t *testing.T) {
 	run(t, three, func(t *testing.T, c cluster, world *world) {
 		c.Stop(startOrder(t, c, w, &hasBegun))
 		must(0, w.Cancel(t.Context(), c, "1"))
-		time.Sleep(20 * time.Second)
+		ctx, done := context.WithTimeout(t.Context(), 20*time.Second)
+		defer done()
+		w.Result(ctx, c, "1")
 		want(t, "steps", world.String(), "refund")
 	}, w)
 }

@@ -68,10 +68,9 @@ func TestLeaderKeepsMemberThatDiesAfterItsFirstPinnedKey(t *testing.T) {
 	withPinnedCluster(t, chainmailtest.Options{Durable: true}, func(t *testing.T, c pinnedCluster) {
 		c.wantSum("till@m3", 100, 100)
 		c.Kill(3)
-		time.Sleep(4 * pinnedRemoveDownAfter) // in virtual time
-		if got := coordinator.Of(c.Node(0)).Placement().HeldBack; got.Check != admin.WarnPinned {
-			t.Errorf("got %q, want that the removal is held back for the pinned key", got)
-		}
+		testenv.Eventually(t, "the removal is held back for the pinned key", func() bool {
+			return coordinator.Of(c.Node(0)).Placement().HeldBack.Check == admin.WarnPinned
+		})
 		c.Restart(3)
 		c.Settle()
 		c.wantSum("till@m3", 1, 101)
