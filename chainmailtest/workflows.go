@@ -32,8 +32,7 @@ func (c *clock) Wall() time.Time { return time.Now().Add(time.Duration(c.skipped
 // workflow, a reminder, a delayed message or a TTL is due. There, and at the end, it waits until no workflow is
 // running and all durable messages are delivered. So Skip(0) only waits for that.
 //
-// actor.Now and Cluster.Now include the skipped time, and time.Now does not. Skip does not work if
-// Options.Config replaces the Clock.
+// actor.Now and Cluster.Now include the skipped time, and time.Now does not.
 func (c *Cluster) Skip(d time.Duration) {
 	c.t.Helper()
 	if d < 0 {
