@@ -159,8 +159,8 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 		return snapshot.Page{}, err
 	}
 	// Records follow their actor. The next page reads them later, and so finds all that it has moved.
-	lacksPreImage := func(k snapshot.Key) bool { return dedup.LacksPreImage(k.Pages, s.query.Snapshot) }
-	if i := slices.IndexFunc(page.Keys, lacksPreImage); i >= 0 {
+	hasSkippedPreImage := func(k snapshot.Key) bool { return dedup.HasSkippedPreImage(k.Pages, s.query.Snapshot) }
+	if i := slices.IndexFunc(page.Keys, hasSkippedPreImage); i >= 0 {
 		s.endAt(snapshot.Position(page.Keys[i]))
 	}
 	// A key without pages does not exist. Later steps may have ended the page before a key.

@@ -27,7 +27,7 @@ const emptyBranchTTL = time.Minute
 //	lifetime             16 bytes
 //	removals             a number, as in package binenc
 //	isClosed             1 byte
-//	lacksPreImageAt      a number
+//	skippedPreImageAt    a number
 //
 // The branch of cluster version 1 has no ID, and only a lifetime.
 type branch struct {
@@ -39,8 +39,8 @@ type branch struct {
 	removals uint64
 	// isClosed is set by a restore. Later removals would count the records that it has undone.
 	isClosed bool
-	// lacksPreImageAt is the placement version of the last removal for which SkipsPreImages held, or 0.
-	lacksPreImageAt uint64
+	// skippedPreImageAt is the placement version of the last removal for which SkipsPreImages held, or 0.
+	skippedPreImageAt uint64
 }
 
 func isBranchPage(page string) bool { return strings.HasPrefix(page, MovedPage) }
@@ -53,7 +53,7 @@ func parseBranch(page string, data []byte) branch {
 	r.Take(lifetimeBytes)
 	b.removals = r.Number()
 	b.isClosed = r.Byte() == 1
-	b.lacksPreImageAt = r.Number()
+	b.skippedPreImageAt = r.Number()
 	if !r.Whole() {
 		return branch{id: b.id, lifetime: b.lifetime, removals: math.MaxUint64, isClosed: true}
 	}
@@ -81,7 +81,7 @@ func (b branch) change() protocol.Change {
 	data := append([]byte(nil), b.lifetime...)
 	if b.id != "" && len(data) == lifetimeBytes {
 		data = binenc.AppendBool(binenc.AppendNumber(data, b.removals), b.isClosed)
-		data = binenc.AppendNumber(data, b.lacksPreImageAt)
+		data = binenc.AppendNumber(data, b.skippedPreImageAt)
 	}
 	return protocol.Change{Name: MovedPage + b.id, Data: data}
 }
@@ -92,11 +92,11 @@ func SkipsPreImages(e *protocol.Execute) bool {
 	return len(e.Delivery.Snapshots) > 0 && e.Size.Outcomes >= MaxOutcomeBytes && e.Cluster >= upgrade.OutcomeBranches
 }
 
-// LacksPreImage reports whether the saved pages of an actor may lack outcomes that it has removed since a
+// HasSkippedPreImage reports whether the saved pages of an actor may lack outcomes that it has removed since a
 // snapshot began. The snapshot must then read the records after these pages.
-func LacksPreImage(pages map[string][]byte, snapshot uint64) bool {
+func HasSkippedPreImage(pages map[string][]byte, snapshot uint64) bool {
 	for name, data := range pages {
-		if isBranchPage(name) && parseBranch(name, data).lacksPreImageAt >= max(snapshot, 1) {
+		if isBranchPage(name) && parseBranch(name, data).skippedPreImageAt >= max(snapshot, 1) {
 			return true
 		}
 	}

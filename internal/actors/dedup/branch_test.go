@@ -15,7 +15,7 @@ func actorWith(pages protocol.Pages) *protocol.Execute {
 }
 
 func TestFormatsOfBranches(t *testing.T) {
-	b := branch{id: "id", lifetime: firstOutcome[:lifetimeBytes], removals: 300, isClosed: true, lacksPreImageAt: 7}
+	b := branch{id: "id", lifetime: firstOutcome[:lifetimeBytes], removals: 300, isClosed: true, skippedPreImageAt: 7}
 	page := b.change()
 	moving := Moving{Page: "p", Outcome: Outcome("o"), Left: 1, Version: 2, Branch: b.id, Removals: 3}
 	ofVersion1 := Moving{Page: "p", Outcome: Outcome("o"), Left: 1, Version: 2}
@@ -79,7 +79,7 @@ func TestRemovalWithoutPreImageIsMarked(t *testing.T) {
 	for size, want := range map[int32]bool{MaxOutcomeBytes - 1: false, MaxOutcomeBytes: true} {
 		e.Size.Outcomes = size
 		pages := map[string][]byte{open.Name: MoveOutcomes(e, []Moving{saved}, 1).Changes[1].Data}
-		if got, later := LacksPreImage(pages, 7), LacksPreImage(pages, 8); got != want || later {
+		if got, later := HasSkippedPreImage(pages, 7), HasSkippedPreImage(pages, 8); got != want || later {
 			t.Errorf("%d bytes: got %t, and %t for a later snapshot, want %t and false", size, got, later, want)
 		}
 	}

@@ -93,7 +93,7 @@ func MoveOutcomes(e *protocol.Execute, saved []Moving, now due.Wall) *protocol.E
 	if len(isRemoved) > 0 {
 		b.removals++
 		if SkipsPreImages(e) {
-			b.lacksPreImageAt = e.Version
+			b.skippedPreImageAt = e.Version
 		}
 	}
 	if size > MaxKeptOutcomeBytes {

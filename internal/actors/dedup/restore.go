@@ -79,7 +79,7 @@ func savedOutcomes(saved protocol.Pages) (changes []protocol.Change) {
 		case isBranchPage(p.Name):
 			b := parseBranch(p.Name, p.Data)
 			b.isClosed = true
-			b.lacksPreImageAt = 0 // the version may be one of another cluster
+			b.skippedPreImageAt = 0 // the version may be one of another cluster
 			changes = append(changes, b.change())
 		default:
 			changes = append(changes, protocol.Change{Name: p.Name, Data: p.Data})
