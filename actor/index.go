@@ -38,7 +38,7 @@ type SecondaryIndex[S any, V MapKey] struct {
 // left out and reported by chainmail.Admin.Indexes. From then on, a member whose program lacks the index owns no
 // keys of t, until the rollout of that program is final.
 //
-// Each member tries values on the states that it stores. If its program finds other values than the index has,
+// Each member tries values on stored states. If its program finds other values than the index has,
 // also through Options.Migrate, it owns no keys of t until its rollout is final. The index is then rebuilt, and
 // is unavailable meanwhile. To avoid that, define an index with a new name, and keep this one until that is ready.
 func Index[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) *SecondaryIndex[S, V] {

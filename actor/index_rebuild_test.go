@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/member"
 	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
@@ -78,9 +80,7 @@ func TestIndexIsRebuiltWhenItsValuesChange(t *testing.T) {
 					setUser(t, r, "bob", user{Mail: "b"}, nil)
 					for i := range members {
 						r.deploy(next, i)
-						if members == 3 || name == "function" {
-							wantNeverWrong(t, next, r.Node(i), "ada", "taken")
-						}
+						wantNeverWrong(t, next, r.Node(i), "ada", "taken")
 					}
 					r.wantRebuilt("ada", "taken")
 					setUser(t, r, "new", user{Mail: "b"}, rpc.ErrDuplicate)
@@ -91,6 +91,50 @@ func TestIndexIsRebuiltWhenItsValuesChange(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The only key that shows the change has no replica on the first new member. If it comes after more copies
+// than a member reads from the others, one of its replicas must name it.
+func TestMemberLearnsOfAChangedIndexFromOtherCopies(t *testing.T) {
+	next := usersBy(strings.NewReplacer("TAKEN", "taken").Replace) // no sample shows this
+	for name, largeKeys := range map[string]int{"few copies": 0, "many copies": 40} {
+		t.Run(name, func(t *testing.T) {
+			if largeKeys > 0 {
+				testenv.SkipUnlessNightly(t)
+			}
+			testenv.VirtualTime(t, func(t *testing.T) {
+				r := startUsers(t, 5, indexedUsers("mail"))
+				for i := range largeKeys {
+					setUser(t, r, fmt.Sprint("a", i), user{Mail: fmt.Sprint(i), Cities: []string{strings.Repeat("x", 500_000)}}, nil)
+				}
+				setUser(t, r, "zoe", user{Mail: "TAKEN"}, nil)
+				replicas := must(r.Any().Admin().Locate("user", "zoe")).Replicas
+				members := []int{0, 1, 2, 3, 4}
+				canary := slices.IndexFunc(members, func(i int) bool { return !slices.Contains(replicas, r.Node(i).ID()) })
+				if largeKeys > 0 {
+					r.deploy(next, r.Owner("user", "zoe"))
+				}
+				r.deploy(next, canary)
+				wantNeverWrong(t, next, r.Node(canary), "zoe", "taken")
+				r.take("TAKEN", rpc.ErrDuplicate)
+			})
+		})
+	}
+}
+
+// Each key must save its pre-image before it claims its values. A snapshot may run for a day.
+func TestUniqueIndexIsBuiltDuringSnapshot(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := startUsers(t, 3, indexedUsers())
+		setUser(t, r, "ada", user{Mail: "TAKEN"}, nil)
+		must(member.Of(r.Any()).BeginSnapshot(t.Context()))
+		r.deploy(indexedUsers("mail"), 0, 1, 2)
+		testenv.Eventually(t, "the index is ready", func() bool {
+			x := r.Any().Admin().Indexes(t.Context())[0]
+			return x.Indexed > 0 && x.Unindexed == 0
+		})
+		r.take("TAKEN", rpc.ErrDuplicate)
+	})
 }
 
 // The first two members find nothing to object to when they start.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"hash/crc32"
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"unsafe"
@@ -44,6 +45,15 @@ func NewPages(ps []Page) Pages {
 		return Pages{one: ps}
 	}
 	return Pages{many: &pageBlocks{len(ps), pageBytes(ps), split(nil, ps)}}
+}
+
+// PagesFrom returns a Pages that holds data by page name. Its pages have no stamps and checksums.
+func PagesFrom(data map[string][]byte) Pages {
+	var ps []Page
+	for _, name := range slices.Sorted(maps.Keys(data)) {
+		ps = append(ps, Page{Name: name, Data: data[name]})
+	}
+	return NewPages(ps)
 }
 
 // split copies ps into new blocks of about equal size and appends the blocks to out.

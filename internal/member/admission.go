@@ -28,20 +28,22 @@ const maxRegistrationDelay = 30 * time.Second
 func (t *trial) admitRegistration(ctx context.Context) error {
 	isAhead := func(d *host.Type) bool { return d.NeedsTrial() && d.SchemaVersion > t.Placement().Schemas[d.Name] }
 	if slices.ContainsFunc(t.Host.Types(), isAhead) && time.Since(t.began) < maxRegistrationDelay {
-		if err := t.awaitFirstPass(ctx, maxRoundInterval); err != nil {
+		if err := t.awaitPass(ctx, t.passed, maxRoundInterval); err != nil {
 			return err
 		}
 	}
 	return t.refuseIfBroken(ctx)
 }
 
-// awaitFirstPass waits until all copies were tried once, but no longer than timeout.
-func (t *trial) awaitFirstPass(ctx context.Context, timeout time.Duration) error {
-	if t.result.Load() != nil {
+// awaitPass waits until passed is closed, but no longer than timeout.
+func (t *trial) awaitPass(ctx context.Context, passed <-chan struct{}, timeout time.Duration) error {
+	select {
+	case <-passed: // this is the usual case, and needs no timer
 		return nil
+	default:
 	}
 	select {
-	case <-t.passed:
+	case <-passed:
 		return nil
 	case <-time.After(timeout):
 	case <-ctx.Done():
@@ -120,7 +122,7 @@ func (t *trial) CheckIndex(ctx context.Context, typ, index string) error {
 	if t.types()[typ] == nil {
 		return nil
 	}
-	if err := t.awaitFirstPass(ctx, maxRoundInterval); err != nil {
+	if err := t.awaitPass(ctx, t.passedPeers, maxRoundInterval); err != nil {
 		return err
 	}
 	p := t.Placement()
@@ -141,7 +143,7 @@ func (t *trial) checkQuery(ctx context.Context, q *protocol.Request) error {
 	}
 	// Unlike a turn, a query holds up no other call, so it may wait for as long as its caller does.
 	if deadline, ok := ctx.Deadline(); ok {
-		_ = t.awaitFirstPass(ctx, time.Until(deadline)) // CheckIndex reports the timeout
+		_ = t.awaitPass(ctx, t.passedPeers, time.Until(deadline)) // CheckIndex reports the timeout
 	}
 	if err := t.CheckIndex(ctx, q.Key.Type, index); err != nil {
 		return &rpc.Error{Class: rpc.ErrUnavailable, Text: err.Error()}

@@ -29,16 +29,17 @@ const (
 )
 
 // trial tries this process's Migrate and index functions on the copies that the member stores, and reports
-// the findings to the Raft log; see membership.Trial. It tries all copies when the process starts. Then it
-// tries those that arrive with other index entries or an earlier schema version, because other programs may
-// go on writing them.
+// the findings to the Raft log; see membership.Trial. It tries all copies when the process starts, and
+// some of the other members once it has registered. Then it tries those that arrive with other index entries
+// or an earlier schema version, because other programs may go on writing them.
 type trial struct {
 	*clusterView
 	types          func() map[string]*host.Type // those that need a trial; call it only after Start
 	wake           chan struct{}                // capacity 1
 	programsDiffer atomic.Bool
 	began          time.Time
-	passed         chan struct{}               // closed when all copies were tried once
+	passed         chan struct{}               // closed when all own copies were tried once
+	passedPeers    chan struct{}               // closed when those of other members were tried too
 	result         atomic.Pointer[trialResult] // nil until then
 
 	mu        sync.Mutex
@@ -52,7 +53,8 @@ type trial struct {
 type trialResult struct {
 	report     membership.Trial
 	migrations []host.MigrateResult
-	disputes   []membership.Build // including those by samples, as of the round that has made it
+	witnesses  map[string][]string // see host.Findings.Witnesses
+	disputes   []membership.Build  // including those by samples, as of the round that has made it
 }
 
 // trialRound tries the copies that were written before it began, and reports the findings.
@@ -63,8 +65,8 @@ type trialRound struct {
 
 func newTrial(k *clusterView) *trial {
 	t := &trial{clusterView: k, wake: make(chan struct{}, 1), began: time.Now(), passed: make(chan struct{}),
-		written: map[protocol.Key]bool{}, needsPass: true, next: &trialRound{done: make(chan struct{})},
-		awaited: map[any]*trialRound{}}
+		passedPeers: make(chan struct{}), written: map[protocol.Key]bool{}, needsPass: true,
+		next: &trialRound{done: make(chan struct{})}, awaited: map[any]*trialRound{}}
 	t.types = sync.OnceValue(func() map[string]*host.Type {
 		types := map[string]*host.Type{}
 		for _, d := range t.Host.Types() {
@@ -140,6 +142,8 @@ func (t *trial) runTrial() {
 	defer w.Close()
 	var findings *host.Findings
 	var nextPass time.Time
+	hasPeerFindings := false
+	markPeersPassed := sync.OnceFunc(func() { close(t.passedPeers) })
 	for disputes := ""; ; {
 		p := t.Placement()
 		t.programsDiffer.Store(len(p.TypeSets) > 1)
@@ -152,8 +156,14 @@ func (t *trial) runTrial() {
 		if needsPass || isDue {
 			began := time.Now()
 			findings = t.Host.NewFindings()
+			hasPeerFindings = false
 			round.err = t.tryAll(findings)
 			nextPass = time.Now().Add(retrialPause + retrialCost*time.Since(began))
+		}
+		// Before this process has registered, its placement may be old, and the others need not answer it.
+		if p := t.Placement(); !hasPeerFindings && t.isRegisteredIn(p) {
+			t.tryPeers(findings, p)
+			hasPeerFindings = true
 		}
 		if round.err == nil {
 			round.err = t.tryWritten(findings)
@@ -163,6 +173,9 @@ func (t *trial) runTrial() {
 			return
 		}
 		t.publish(findings)
+		if hasPeerFindings {
+			markPeersPassed()
+		}
 		round.err = t.report()
 		close(round.done)
 
@@ -180,6 +193,11 @@ func (t *trial) runTrial() {
 			return
 		}
 	}
+}
+
+func (t *trial) isRegisteredIn(p *membership.Placement) bool {
+	m, _ := p.Member(t.ID)
+	return t.isSelf(m)
 }
 
 func (t *trial) beginRound() (round *trialRound, needsPass bool) {
@@ -210,12 +228,7 @@ func (t *trial) isDisputing(p *membership.Placement) bool {
 
 // tryAll tries all copies of the types that need it.
 func (t *trial) tryAll(f *host.Findings) error {
-	var others []string // so that the listing has the pages
-	for _, m := range t.Placement().Members {
-		if m.ID != t.ID {
-			others = append(others, m.ID)
-		}
-	}
+	others := allBut(t.Placement(), t.ID)
 	for _, d := range t.types() {
 		for page := (protocol.Listing{More: true}); page.More; {
 			var err error
@@ -257,7 +270,7 @@ func (t *trial) tryWritten(f *host.Findings) error {
 
 // publish makes the findings known to the other goroutines, and logs each new dispute.
 func (t *trial) publish(f *host.Findings) {
-	r := &trialResult{report: f.Report(), migrations: f.MigrateResults()}
+	r := &trialResult{report: f.Report(), migrations: f.MigrateResults(), witnesses: f.Witnesses()}
 	r.report.Member = t.ID
 	r.report.Start = t.StartNumber()
 	r.disputes = r.report.DisputesIn(t.Placement())

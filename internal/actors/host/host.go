@@ -386,7 +386,7 @@ func (d *Type) amendRestore(before protocol.Pages, changes []protocol.Change) []
 			pages[c.Name] = c.Data
 		}
 	}
-	restored, err := d.load(pagesFrom(pages))
+	restored, err := d.load(protocol.PagesFrom(pages))
 	replaced, replacedErr := d.load(before)
 	if err != nil || replacedErr != nil {
 		return nil

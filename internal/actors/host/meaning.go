@@ -43,7 +43,7 @@ func (d *Type) samplePages(version int, fields []field, text string) protocol.Pa
 			return err
 		})
 	}
-	return pagesFrom(pages)
+	return protocol.PagesFrom(pages)
 }
 
 // fillSample sets v, and what it contains up to some depth, to values that most computations change.

@@ -94,7 +94,7 @@ func (d *Type) AsOwnVersion(p *membership.Placement, pages map[string][]byte) ma
 // IsOld reports whether a state, given as its pages by name, exists and has an earlier schema
 // version than d.
 func (d *Type) IsOld(pages map[string][]byte) bool {
-	return d.SchemaVersion > 0 && d.isOld(pagesFrom(pages))
+	return d.SchemaVersion > 0 && d.isOld(protocol.PagesFrom(pages))
 }
 
 // IsOldCopy is like IsOld for the sorted pages of a copy.
@@ -135,7 +135,7 @@ func (d *Type) anyKey() protocol.Key { return protocol.Key{Type: d.Name, Name: "
 
 // migratedPages returns a copy of pages, migrated to the current schema version.
 func (d *Type) migratedPages(pages map[string][]byte) (map[string][]byte, error) {
-	_, changes, err := d.loadAndMigrate(d.anyKey(), pagesFrom(pages))
+	_, changes, err := d.loadAndMigrate(d.anyKey(), protocol.PagesFrom(pages))
 	pages = maps.Clone(pages)
 	for _, ch := range changes {
 		pages[ch.Name] = ch.Data
@@ -290,17 +290,9 @@ func (s *state) isEmpty() bool {
 	return true
 }
 
-func pagesFrom(pages map[string][]byte) protocol.Pages {
-	var base []protocol.Page
-	for _, name := range slices.Sorted(maps.Keys(pages)) {
-		base = append(base, protocol.Page{Name: name, Data: pages[name]})
-	}
-	return protocol.NewPages(base)
-}
-
 // Read decodes a state from its pages, and migrates it if it has an earlier schema version.
 func (d *Type) Read(pages map[string][]byte) (any, error) {
-	s, _, err := d.loadAndMigrate(d.anyKey(), pagesFrom(pages))
+	s, _, err := d.loadAndMigrate(d.anyKey(), protocol.PagesFrom(pages))
 	if err != nil {
 		return nil, err
 	}

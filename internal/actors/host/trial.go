@@ -32,8 +32,8 @@ const (
 // actor. It is not safe for concurrent use.
 type Findings struct {
 	h           *Host
-	disputes    map[membership.Build]bool
-	unindexable map[membership.Build]string // the first key for which the function of the index has failed
+	disputes    map[membership.Build][]string // see Witnesses
+	unindexable map[membership.Build]string   // the first key for which the function of the index has failed
 	conversions map[conversionID]*conversionTrial
 	hangs       map[*Type]int // see maxHangs
 	samples     []membership.Sample
@@ -59,7 +59,7 @@ func (d *Type) NeedsTrial() bool {
 
 // NewFindings returns findings that have only what the program makes of sample states.
 func (h *Host) NewFindings() *Findings {
-	f := &Findings{h: h, disputes: map[membership.Build]bool{}, unindexable: map[membership.Build]string{},
+	f := &Findings{h: h, disputes: map[membership.Build][]string{}, unindexable: map[membership.Build]string{},
 		conversions: map[conversionID]*conversionTrial{}, hangs: map[*Type]int{}}
 	for _, d := range h.cfg.Types {
 		for from := max(d.SchemaVersion-maxSampledVersions, 0); from < d.SchemaVersion; from++ {
@@ -82,30 +82,60 @@ func (f *Findings) conversion(d *Type, from int) *conversionTrial {
 	return f.conversions[id]
 }
 
-// Try converts a stored state of type d, and compares its entries in the indexes with this program's.
+// Try is Compare for a state that this member stores. It also counts it in MigrateResults.
 func (f *Findings) Try(d *Type, key string, pages protocol.Pages) {
+	if c, err := f.compare(d, key, pages); c != nil {
+		f.countConversion(c, protocol.Key{Type: d.Name, Name: key}, err)
+	}
+}
+
+// Compare converts a stored state of type d, and compares its entries in the indexes with this program's.
+func (f *Findings) Compare(d *Type, key string, pages protocol.Pages) {
+	_, _ = f.compare(d, key, pages)
+}
+
+// compare returns the trial of the conversion that the state needs, or nil, and why it cannot be loaded.
+func (f *Findings) compare(d *Type, key string, pages protocol.Pages) (c *conversionTrial, _ error) {
 	from, err := kinds.SchemaVersion(pages.Data(schemaPage))
 	builds := d.buildsIn(protocol.IndexSetOf(pages))
 	isOld := from < d.SchemaVersion
 	if err != nil || !pages.HasState() || from > d.SchemaVersion || !isOld && len(builds) == 0 {
-		return
+		return nil, nil
 	}
 	k := protocol.Key{Type: d.Name, Name: key}
 	x := f.await(d, func() stateTrial { return d.tryState(k, pages, builds) })
 	if isOld {
-		f.countConversion(f.conversion(d, from), k, x)
+		c = f.conversion(d, from)
+		maps.Copy(c.changes, x.changes)
 	}
 	for _, b := range x.differing {
-		f.disputes[b] = true
+		f.dispute(b, key)
 	}
 	for _, b := range x.unindexable {
 		// One bad key must not cost all others their index.
 		if first, hasFailed := f.unindexable[b]; !hasFailed {
 			f.unindexable[b] = key
 		} else if first != key {
-			f.disputes[b] = true
+			f.dispute(b, first, key)
 		}
 	}
+	return c, x.err
+}
+
+// dispute notes that some keys show a build to be wrong. The first ones stay its witnesses.
+func (f *Findings) dispute(b membership.Build, keys ...string) {
+	if f.disputes[b] == nil {
+		f.disputes[b] = keys
+	}
+}
+
+// Witnesses returns for each type some keys whose states show all its disputes.
+func (f *Findings) Witnesses() map[string][]string {
+	keys := map[string][]string{}
+	for b, witnesses := range f.disputes {
+		keys[b.Type] = append(keys[b.Type], witnesses...)
+	}
+	return keys
 }
 
 // await returns the result of run, which calls functions of the application. If these do not return, the
@@ -131,8 +161,7 @@ func (f *Findings) await(d *Type, run func() stateTrial) stateTrial {
 
 // countConversion counts keys, and not their trials. A key is tried again after each write, so a few busy
 // ones would otherwise hide that Migrate fails for the others.
-func (f *Findings) countConversion(c *conversionTrial, k protocol.Key, x stateTrial) {
-	maps.Copy(c.changes, x.changes)
+func (f *Findings) countConversion(c *conversionTrial, k protocol.Key, err error) {
 	hadFailed, isCounted := c.hasFailed[k.Name]
 	if !isCounted {
 		c.tried++
@@ -140,7 +169,7 @@ func (f *Findings) countConversion(c *conversionTrial, k protocol.Key, x stateTr
 			c.hasFailed[k.Name] = false
 		}
 	}
-	if x.err == nil || hadFailed {
+	if err == nil || hadFailed {
 		return
 	}
 	c.failed++
@@ -148,7 +177,7 @@ func (f *Findings) countConversion(c *conversionTrial, k protocol.Key, x stateTr
 		c.hasFailed[k.Name] = true
 	}
 	if c.failure == "" {
-		c.failure = (&instance{h: f.h, key: k}).redact(x.err)
+		c.failure = (&instance{h: f.h, key: k}).redact(err)
 	}
 }
 
