@@ -176,8 +176,13 @@ func (u *indexUpdate) addTerms(ctx context.Context, index *Index) (string, error
 		if isNew(value) {
 			return "", err
 		}
+		// A conversion that succeeds ends its activation, which would then never save its pre-image.
+		code := u.i.d.CodeOf(err)
+		if code == protocol.AppRetry && u.e.Method == convertMethod {
+			return "", err
+		}
 		u.i.h.noteIndexProblem(u.i.key, index, err.Error()) // it names no value
-		if code := u.i.d.CodeOf(err); code == protocol.AppInvalid || code == protocol.AppDuplicate {
+		if code == protocol.AppInvalid || code == protocol.AppDuplicate {
 			// The problem may last. With this mark, the key does not keep the index from being ready.
 			prefix = protocol.FailedPrefix
 		} else { // the claim is unavailable; without the suffix, BuildIndexes will try again
