@@ -131,9 +131,11 @@ func (w *heartbeatSender) setConn(raw net.Conn) {
 // exponential backoff, and tells the failure detector each time that a connection or dial ends.
 func (w *heartbeatSender) run() {
 	defer w.stop()
+	hasConnected := false
 	for failures := 0; ; failures++ {
 		conn, raw, err := w.connect()
 		if err == nil {
+			hasConnected = true
 			begin := time.Now()
 			w.setConn(raw)
 			w.t.clearBackoff(w.member)
@@ -148,7 +150,9 @@ func (w *heartbeatSender) run() {
 		if w.ctx.Err() != nil {
 			return // this side has stopped, which says nothing about the member's health
 		}
-		w.t.cfg.HeartbeatHandler.OnDisconnect(w.member, isDead(err))
+		// The former process knew its cluster. It has ended, even if no dial has found its port closed.
+		isReplaced := hasConnected && errors.Is(err, ErrNoCluster)
+		w.t.cfg.HeartbeatHandler.OnDisconnect(w.member, isDead(err) || isReplaced)
 		if failures > 0 && !w.backOff(syncx.Backoff{First: minRedialDelay, Max: maxRedialDelay}.Delay(failures-1)) {
 			return
 		}

@@ -66,6 +66,19 @@ func TestHeartbeat(t *testing.T) {
 	eventually(t, "nothing is left of b", func() bool { return a.Stats().Open == 0 })
 }
 
+// A process with an empty disk may take over a member's port before the next dial.
+func TestHeartbeatFindsReplacedProcessDead(t *testing.T) {
+	n := loopback(t)
+	p := &heartbeats{self: "a"}
+	a := n.start("a", &recorder{}, beats(p))
+	b := n.start("b", &recorder{}, beats(&heartbeats{self: "b"}))
+	a.Watch([]string{"b"})
+	eventually(t, "b answers", p.has("b answered: from b"))
+	n.start("b", &recorder{}, beats(&heartbeats{self: "b"}), func(m *member, _ *Config) { m.self.ClusterID = "" })
+	b.Close()
+	eventually(t, "b is found dead", p.has("b ended, dead true"))
+}
+
 // TestHeartbeatRefused checks that a member counts as dead if another one answers at its address,
 // or if its process takes no part.
 func TestHeartbeatRefused(t *testing.T) {
