@@ -16,7 +16,7 @@ type activation struct {
 	// Only the running message sets these, and each is nil until it is needed.
 	dedup    *dedup.Table // of a built-in type, if it is large
 	endpoint *endpoint
-	lookups  *lookups
+	lookups  atomic.Pointer[lookups] // see discardLookups
 
 	isMovingOutcomes atomic.Bool
 }
@@ -70,7 +70,7 @@ func (h *Host) invalidate(id uint64) {
 		return
 	}
 	a.dedup = nil
-	a.lookups = nil
+	a.discardLookups()
 	if i := a.instance.Load(); i != nil {
 		i.isStale.Store(true) // the engine must not wait for i.mu
 	}
@@ -84,6 +84,7 @@ func (h *Host) Ended(e *protocol.Ended) {
 		return
 	}
 	a.hasEnded.Store(true)
+	a.discardLookups()
 	if i := a.instance.Load(); i != nil {
 		i.ctx.end()
 		h.goUnlessClosed(func() { i.end(e.Reason) }) // otherwise Close has found the instance, and ends it

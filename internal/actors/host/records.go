@@ -69,7 +69,7 @@ func (h *Host) runMoveOutcomes(e *protocol.Execute) *protocol.Executed {
 	if len(saved) > 0 && !h.hasPreImages(h.activation(e), e) && !dedup.SkipsPreImages(e) {
 		return waitsForSnapshot(e)
 	}
-	if all := h.activation(e).lookups; all != nil {
+	if all := h.activation(e).lookups.Load(); all != nil {
 		for _, m := range saved {
 			all.discard(m.Page) // it may have read the record before the outcome was there
 		}
@@ -222,13 +222,24 @@ func (all *lookups) discard(page string) {
 	}
 }
 
+// discardLookups ends all lookups of an activation. No call could take their outcomes any more, which
+// would hold memory that other calls need until maxLookupAge.
+func (a *activation) discardLookups() {
+	if all := a.lookups.Swap(nil); all != nil {
+		for page := range all.byPage.Range {
+			all.discard(page.(string))
+		}
+	}
+}
+
 // takeLookup returns what the records for the call e have. It returns nil if that is not known yet. They
 // are then read, and the call must be postponed.
 func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string, records []dedup.Lookup) *foundOutcome {
-	if a.lookups == nil {
-		a.lookups = new(lookups)
+	all := a.lookups.Load()
+	if all == nil {
+		all = new(lookups)
+		a.lookups.Store(all)
 	}
-	all := a.lookups
 	if l, ok := all.byPage.Load(page); ok {
 		found := l.(*lookup).found.Load()
 		// A call that will be postponed again, until there is room for its outcome, needs the lookup again.
