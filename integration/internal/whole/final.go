@@ -13,6 +13,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/actors/kinds"
 	internalmember "chainmail/internal/member"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -78,6 +79,10 @@ func (w *world) readAll() {
 			}
 			ctx, done := context.WithTimeout(context.Background(), time.Minute)
 			runs, err := w.types.runs.Ask(ctx, m.node, key, actor.None{})
+			// Outcomes may still be moving to their records, and those messages count against a low limit.
+			for errors.Is(err, rpc.ErrOverloaded) && w.limitModel.isUnpredictable() && syncx.Sleep(ctx, time.Second) {
+				runs, err = w.types.runs.Ask(ctx, m.node, key, actor.None{})
+			}
 			done()
 			if err != nil {
 				w.found.add("end", "%s/%s cannot be read from %s in the end: %v", ledgerType, key, m.id, err)
@@ -217,7 +222,9 @@ func (w *world) checkIdle() {
 		w.found.add("placement", "the placement of a quiet cluster grew by %d bytes in %s, to %d",
 			more, w.script.Rest, after.placementBytes)
 	}
-	if more := after.copies - before.copies; w.script.Rest >= time.Hour && more > garbageKeys/10 {
+	// Under low limits, outcomes may still be waiting to move, and each record is a copy.
+	countsCopies := w.script.Rest >= time.Hour && !w.limitModel.isUnpredictable()
+	if more := after.copies - before.copies; countsCopies && more > garbageKeys/10 {
 		w.found.add("copies", "%d keys were deleted and %d were only read; %s later there are %d copies more than before",
 			garbageKeys, garbageKeys, w.script.Rest, more)
 	}
