@@ -57,8 +57,9 @@
 //
 // Data that a newer version of the application has written, and that this version does not know,
 // is preserved. This applies to whole pages, and to unknown fields of a struct, of a map's value
-// or of a container's entry. A slice element loses its unknown fields when this version changes
-// it, because a changed element cannot be told apart from a new one.
+// or of a container's entry. A changed element of a slice cannot be told apart from a new one. So
+// while members have the newer version, a write that may have changed an element with such a field
+// set fails with rpc.ErrUnavailable.
 //
 // The tag `page:"NAME"` overrides the name of a field's page. To rename a field in the code
 // without a migration, keep the old name in its tag:

@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -87,3 +88,23 @@ func (all Fields) MarshalBinary() ([]byte, error) { return all.MarshalText() }
 
 // UnmarshalBinary is UnmarshalText, for MessagePack.
 func (all *Fields) UnmarshalBinary(b []byte) error { return all.UnmarshalText(b) }
+
+// HasLaterStateFields reports whether a program that came to the cluster after that of a member has more fields
+// in the state of a type. If an earlier program has more, they are being removed.
+func (p *Placement) HasLaterStateFields(member, typ string) bool {
+	if len(p.TypeSets) < 2 {
+		return false
+	}
+	m, _ := p.Member(member)
+	own, _ := p.definition(m, typ)
+	isAdded := func(f Field) bool { return f.isOfState() && !slices.Contains(own.Fields, f) }
+	for _, set := range slices.Backward(p.TypeSets) {
+		if set.ID == m.Types {
+			break
+		}
+		if t, _ := findType(set.Types, typ); slices.ContainsFunc(t.Fields, isAdded) {
+			return true
+		}
+	}
+	return false
+}

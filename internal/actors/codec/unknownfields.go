@@ -21,7 +21,7 @@ import (
 // Elements of slices and arrays have no keys, so they are matched by their known fields. An
 // element keeps its unknown fields, even at another position, if its known fields are unchanged
 // and the match is unambiguous. A changed element loses them, because it cannot be told apart from
-// a new element. To always preserve them, use a Map, a List or a map.
+// a new element. Page.DroppedField finds that out.
 
 // Merger preserves struct fields that only a newer program knows when this one rewrites a
 // value. It copies them from the old encoding of the value to the new one.

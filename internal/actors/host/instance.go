@@ -206,7 +206,11 @@ func (i *instance) prepareCommit(ctx *turnCtx, st *state, loadChanges []protocol
 	// Indexes change in the same commit as the state, so that they never disagree with it. That
 	// includes the changes of Migrate and OnActivate.
 	if isWrite || len(loadChanges) > 0 || hostMethodOf(e.Method).updatesIndexes {
-		if err := i.updateIndexes(ctx, i.st, e, x); err != nil {
+		err := i.checkNewerFields(e, x.Changes)
+		if err == nil {
+			err = i.updateIndexes(ctx, i.st, e, x)
+		}
+		if err != nil {
 			i.Discard() // the next message loads the state without these changes
 			return i.failed(t, e, err)
 		}
