@@ -151,6 +151,26 @@ func TestDamagedPageIsNotShownAsZero(t *testing.T) {
 	}
 }
 
+func TestDamagedKeyHidesNoOtherFromWatchers(t *testing.T) {
+	s := newShelves()
+	bubble(t, 1, []actor.Registered{s}, func(t *testing.T, c *chainmailtest.Cluster) {
+		must(s.fill.Ask(t.Context(), c, "good", actor.None{}))
+		pages := firstPages(t, c, "shelf")
+		pages["Name"] = []byte{0xff}
+		must(member.Of(c.Any()).Restore(t.Context(), "shelf", "bad", pages, false))
+		hasFailed := map[string]bool{}
+		for e, err := range s.WatchAll(t.Context(), c, "", rpc.WithProgress()) {
+			if e.Progress {
+				break
+			}
+			hasFailed[e.Key] = err != nil
+		}
+		if want := map[string]bool{"bad": true, "good": false}; !maps.Equal(hasFailed, want) {
+			t.Errorf("got the failures %v, want %v", hasFailed, want)
+		}
+	})
+}
+
 // A program may have changed the type of an index's values, and kept its name.
 func TestIndexedValueOfAnotherTypeIsAnError(t *testing.T) {
 	type box struct{ Label string }

@@ -30,7 +30,8 @@ func (t *Type[S]) Watch(ctx context.Context, a Asker, key string, opts ...rpc.Wa
 //
 // WatchAll writes nothing. It remembers about 150 bytes for each key, and lists the prefix again after a member
 // has failed, after its consumer has fallen behind, and periodically, with pauses of 30 s or more. While the keys are
-// unavailable, it waits. It ends with an error when ctx ends.
+// unavailable, it waits. It ends with an error when ctx ends. For a state that cannot be decoded, it yields the key
+// with an error, and continues.
 func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[*S], error] {
 	return calls.Decode(calls.WatchAll(ctx, calls.Of(a), t.d.Name, prefix, nil), t.reader(a), opts)
 }

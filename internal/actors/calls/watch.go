@@ -63,10 +63,12 @@ func Decode[T any](in iter.Seq2[PageEvent, error], read func(pages map[string][]
 			if out.Progress && !progress {
 				continue
 			}
-			if err == nil && !out.Deleted && !out.Progress {
+			hasEnded := err != nil
+			// A state that cannot be decoded must not hide the other keys, or its own next state.
+			if !hasEnded && !out.Deleted && !out.Progress {
 				out.State, err = read(e.State)
 			}
-			if !yield(out, err) || err != nil {
+			if !yield(out, err) || hasEnded {
 				return
 			}
 		}
