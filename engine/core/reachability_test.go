@@ -100,3 +100,17 @@ func TestWayAround(t *testing.T) {
 		t.Errorf("%d messages are still noted as passed on", n)
 	}
 }
+
+// A request that has lacked its quorum for long is resent soon after a replica has returned.
+func TestReturningReplicaEndsTheBackoff(t *testing.T) {
+	s := stableSolo(t, "a")
+	s.step(&ReachChanged{Reach{Unreachable: [][2]string{{"a", "b"}, {"a", "c"}, {"b", "c"}}}})
+	s.ask("set")
+	s.pass(2000 * ms)
+	s.step(&ReachChanged{Reach{Yielding: []string{"b", "c"}}})
+	take[*protocol.Prepare](s)
+	s.pass(resendFirst + 20*ms)
+	if got := take[*protocol.Prepare](s); len(got) == 0 {
+		t.Error("got no Prepare, want one without the backoff")
+	}
+}

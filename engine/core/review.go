@@ -20,8 +20,13 @@ func (o *owner) renew(a *activation) {
 	p := o.cluster.place(a.slot)
 	moved := p.owner != o.env.cfg.Self
 	quorumsChanged := a.version != p.fence
-	if moved || quorumsChanged {
+	lacksQuorum := a.op != 0 && (a.state != active || a.round != nil)
+	switch {
+	case moved || quorumsChanged:
 		o.reviewActivation(a)
+	case lacksQuorum && a.tries > 1:
+		// A replica may be back. New calls queue behind the request, and must not wait for its backoff.
+		o.proposer.scheduleRetry(a, o.proposer.admission.resendFirst())
 	}
 }
 
