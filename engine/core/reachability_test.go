@@ -109,8 +109,8 @@ func TestReturningReplicaEndsTheBackoff(t *testing.T) {
 	s.pass(2000 * ms)
 	s.step(&ReachChanged{Reach{Yielding: []string{"b", "c"}}})
 	take[*protocol.Prepare](s)
-	s.pass(resendFirst + 20*ms)
-	if got := take[*protocol.Prepare](s); len(got) == 0 {
-		t.Error("got no Prepare, want one without the backoff")
+	s.pass(maxResendDelay / 2)
+	if got := len(takeTo[*protocol.Prepare](s, "b")); got < 2 {
+		t.Errorf("got %d Prepares, want at least 2", got)
 	}
 }

@@ -26,7 +26,9 @@ func (o *owner) renew(a *activation) {
 		o.reviewActivation(a)
 	case lacksQuorum && a.tries > 1:
 		// A replica may be back. New calls queue behind the request, and must not wait for its backoff.
-		o.proposer.scheduleRetry(a, o.proposer.admission.resendFirst())
+		// That starts anew, because the first resend may be lost while the connection is being made.
+		a.tries = 0
+		o.proposer.scheduleResend(a)
 	}
 }
 
