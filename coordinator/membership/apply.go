@@ -32,6 +32,11 @@ func Apply(p Placement, c Command) (Placement, Result) {
 		n.replan()
 	}
 	n.finishRollouts()
+	// A write that is claiming a unique value starts again if an answer has a newer version. Otherwise it
+	// could ask for its old value, which no key has in the new build.
+	if n.Version == p.Version && n.hasBegunRebuild() {
+		n.Version++
+	}
 	n.enforceIndexes()
 	n.Revision++
 	r.Version = n.Version

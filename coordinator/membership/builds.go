@@ -95,6 +95,13 @@ func (p *Placement) rebuild(b Build) {
 	p.setBuild(BuildState{Build: b.next(), IsRebuilding: true, Schema: p.Schemas[b.Type], Processes: p.hashProcesses()})
 }
 
+// hasBegunRebuild reports whether the current command has begun to rebuild an index.
+func (p *draft) hasBegunRebuild() bool {
+	return slices.ContainsFunc(p.Builds, func(s BuildState) bool {
+		return s.IsRebuilding && s.Build != p.old.BuildOf(s.Build.Type, s.Build.Index).Build
+	})
+}
+
 // hashProcesses returns a hash of the processes that may own keys. It changes whenever one of
 // them starts another program.
 func (p *Placement) hashProcesses() uint64 {

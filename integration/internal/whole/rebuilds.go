@@ -14,8 +14,7 @@ import (
 const (
 	// rebuildShare is the inverse of the share of the rolling updates that change the values of the indexes.
 	rebuildShare = 3
-	// witnessKeys is the number of idle keys in such an update. A member that stores none of them could not
-	// tell that its program differs, so they are many more than the members.
+	// witnessKeys is the number of idle keys in such an update.
 	witnessKeys = 24
 )
 

@@ -265,7 +265,7 @@ func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error
 		return nil, protocol.Errorf(protocol.AppUnavailable, "%s cannot check a unique value, because %s does not answer; try again",
 			i.key, c.Key.Hashed())
 	}
-	if r.Version > Current(ctx).e.Version { // a snapshot may have begun
+	if r.Version > Current(ctx).e.Version { // a snapshot or a rebuild may have begun
 		return nil, protocol.Errorf(protocol.AppRetry, "the owner of %s does not know version %d yet", i.key, r.Version)
 	}
 	return r.Body, nil
