@@ -20,11 +20,11 @@ func (o *owner) renew(a *activation) {
 	p := o.cluster.place(a.slot)
 	moved := p.owner != o.env.cfg.Self
 	quorumsChanged := a.version != p.fence
-	lacksQuorum := a.op != 0 && (a.state != active || a.round != nil)
+	awaitsQuorum := a.op != 0 && (a.state != active || a.round != nil)
 	switch {
 	case moved || quorumsChanged:
 		o.reviewActivation(a)
-	case lacksQuorum && a.tries > 1:
+	case awaitsQuorum && a.tries > 1:
 		// A replica may be back. New calls queue behind the request, and must not wait for its backoff.
 		// That starts anew, because the first resend may be lost while the connection is being made.
 		a.tries = 0

@@ -86,7 +86,7 @@ func New(c Config, tc transport.Config) (*Self, error) {
 
 	requestChanges.Handle(&k.mux, k.answerPoll)
 	requestAttempt.Handle(&k.mux, k.answerAttempt)
-	requestWitnesses.Handle(&k.mux, s.trial.answerWitnesses)
+	requestWitnesses.Handle(&k.mux, s.answerWitnesses)
 	requestClock.Handle(&k.mux, s.timekeeper.answer)
 
 	tc.Advertise = c.Address
