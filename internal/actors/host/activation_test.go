@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 )
@@ -16,7 +17,7 @@ func TestMessagesShareTheLock(t *testing.T) {
 	d.Init()
 	d.Define(&Method{Name: "add", Message: reflect.TypeFor[int](), Answer: reflect.TypeFor[int](),
 		Handle: func(context.Context, any, []byte) ([]byte, error) { return nil, nil }}, true)
-	h := New(Config{Types: []*Type{d}, Caller: &calls.Caller{Self: "m"}})
+	h := New(Config{Types: []*Type{d}, Caller: &calls.Caller{Self: "m", Placements: emptyPlacement{}}})
 	defer h.Close()
 	h.closing.RLock()
 	defer h.closing.RUnlock()
@@ -42,3 +43,7 @@ func TestMessagesShareTheLock(t *testing.T) {
 		}
 	}
 }
+
+type emptyPlacement struct{}
+
+func (emptyPlacement) Placement() *membership.Placement { return new(membership.Placement) }
