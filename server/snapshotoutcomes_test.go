@@ -41,6 +41,8 @@ func (s *scene) addOnce(first, last int) {
 		page, _ := member.Of(s.Any()).List(ctx, raw.ListQuery{Type: "counter", Backup: true})
 		return len(page.Items) == 1 && len(page.Items[0].Pages) < manyCalls
 	})
+	// Records of cluster version 1 are told apart by their times, and calls take no virtual time.
+	time.Sleep(time.Second)
 }
 
 // A snapshot of one type has the records of its actors, and the restore of one actor brings them along. That
