@@ -26,7 +26,7 @@ func (o *owner) renew(a *activation) {
 		o.reviewActivation(a)
 	case awaitsQuorum && a.tries > 1:
 		// A replica may be back. New calls queue behind the request, and must not wait for its backoff.
-		// That starts anew, because the first resend may be lost while the connection is being made.
+		// One early resend may be lost while the connection is being made, so reset the backoff.
 		a.tries = 0
 		o.proposer.scheduleResend(a)
 	}

@@ -8,10 +8,10 @@ import (
 
 // DroppedField returns the path of a set field that only a newer program knows, and that page has lost
 // together with a changed element of a list. It returns "" if there is none. page is the result of
-// KeepUnknown for old and m.
+// KeepUnknown for old and m, which must not be nil.
 func (p *Page) DroppedField(m *Merger, old, page []byte) string {
 	_, before, err := p.split(old)
-	if m == nil || err != nil {
+	if err != nil {
 		return ""
 	}
 	_, after, _ := p.split(page) // this program has encoded it
@@ -58,9 +58,12 @@ func (f *Merger) droppedInList(elem reflect.Type, old, b []byte) (path string) {
 		gone[string(data)]--
 		hasNew = hasNew || gone[string(data)] < 0
 	}
+	if !hasNew {
+		return ""
+	}
 	fields := NewMessage(f.codec, elem)
 	for _, data := range before {
-		if hasNew && gone[string(data)] > 0 {
+		if gone[string(data)] > 0 {
 			path = cmp.Or(path, fields.Dropped(data, nil, nil))
 		}
 	}
