@@ -336,6 +336,8 @@ func TestOutcomesLeaveNoTrace(t *testing.T) {
 		c.Skip(2 * time.Minute)
 		x.wantEachOnce(t, "after the retention", c, calls)
 		must(remove.Ask(t.Context(), c, "k", actor.None{}))
+		// A record keeps an outcome for the time that was left when it was sent, so none may be on its way.
+		time.Sleep(time.Second)
 		c.Skip(2 * dedup.DefaultRetention)
 		time.Sleep(10 * time.Minute)
 		if _, copies := totals(); copies != 0 {
