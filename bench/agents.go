@@ -37,6 +37,7 @@ type agents struct {
 	program string // path of the program cluster; "" for partAgent, which has counters and profiles
 	configs map[string]*process.Member
 	running map[string]*child
+	network *slowNetwork // between the members; nil: they reach each other directly
 	calls   atomic.Int64 // made so far; it selects the next key
 
 	phase       string        // name of the running measurement, or ""
@@ -48,19 +49,14 @@ func progress(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "  %s %s\n", time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
-// startAgents starts members with the data in dir, if any. The founders must be among them. See
-// programOf for build.
-func startAgents(dir, build string, ids []string) (a *agents, err error) {
-	a = &agents{dir: dir, configs: map[string]*process.Member{}, running: map[string]*child{}}
-	a.program, err = programOf(build)
-	if err != nil {
-		return nil, err
-	}
-	return a, a.add(ids...)
+// newAgents returns a cluster in which no member runs yet. See programOf for build.
+func newAgents(dir, build string) (*agents, error) {
+	program, err := programOf(build)
+	return &agents{dir: dir, program: program, configs: map[string]*process.Member{}, running: map[string]*child{}}, err
 }
 
-// startLoadedAgents starts members with a copy of the data that loadOnce has written.
-func startLoadedAgents(keys int, dir, build string, ids []string) (*agents, error) {
+// newLoadedAgents is like newAgents, but first copies the data that loadOnce has written to dir.
+func newLoadedAgents(keys int, dir, build string, ids []string) (*agents, error) {
 	loaded, err := loadOnce(keys, dir, build, ids)
 	if err != nil {
 		return nil, err
@@ -69,7 +65,25 @@ func startLoadedAgents(keys int, dir, build string, ids []string) (*agents, erro
 	if err := copyDir(dir, loaded); err != nil {
 		return nil, err
 	}
-	return startAgents(dir, build, ids)
+	return newAgents(dir, build)
+}
+
+// startAgents starts members with the data in dir, if any. The founders must be among them.
+func startAgents(dir, build string, ids []string) (*agents, error) {
+	a, err := newAgents(dir, build)
+	if err != nil {
+		return nil, err
+	}
+	return a, a.add(ids...)
+}
+
+// startLoadedAgents starts members with a copy of the data that loadOnce has written.
+func startLoadedAgents(keys int, dir, build string, ids []string) (*agents, error) {
+	a, err := newLoadedAgents(keys, dir, build, ids)
+	if err != nil {
+		return nil, err
+	}
+	return a, a.add(ids...)
 }
 
 func copyDir(to, from string) error {
@@ -95,9 +109,16 @@ func (a *agents) add(ids ...string) (err error) {
 		s.Join = append(s.Join, a.configs[id].Cluster)
 	}
 	for _, id := range ids {
-		s.Expect = 0
+		s := s
 		if slices.Contains(founders, id) {
 			s.Expect = len(founders)
+		}
+		if a.network != nil {
+			addr, err := a.network.proxy(a.configs[id].Cluster)
+			if err != nil {
+				return err
+			}
+			s.Extra += fmt.Sprintf("advertise = %q\n", addr)
 		}
 		if err := a.configs[id].Configure(s); err != nil {
 			return err
@@ -230,26 +251,34 @@ func (a *agents) ask(q agentRequest) (usages, error) {
 	return all, nil
 }
 
-// awaitQuiet waits until no member has had work, or has used its store, for quietTime. It returns
-// the usage at the beginning of that time.
-func (a *agents) awaitQuiet() (last usages, _ error) {
+// awaitQuiet waits until the cluster is quiet, and returns the usage at the beginning of that time.
+func (a *agents) awaitQuiet() (last usages, err error) {
+	err = a.watchUntilQuiet(func(now usages) { last = now })
+	return last, err
+}
+
+// watchUntilQuiet waits until no member has had work, or has used its store, for quietTime. It calls
+// onWork at the start, and whenever it sees work.
+func (a *agents) watchUntilQuiet(onWork func(usages)) error {
+	var last usages
 	hasWork := func(m memberStatus) bool { return !m.Reachable || m.Sweeping || m.Orphans > 0 }
 	isIdle := func(x, y usage) bool { return x.RecordsRead == y.RecordsRead && x.WrittenBytes == y.WrittenBytes }
 	for since := time.Now(); time.Since(since) < quietTime; time.Sleep(pollInterval) {
 		members, err := a.members()
 		if err != nil {
-			return nil, err
+			return err
 		}
 		now, err := a.ask(agentRequest{})
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if slices.ContainsFunc(members, hasWork) || !maps.EqualFunc(last, now, isIdle) {
 			last = now
 			since = time.Now()
+			onWork(now)
 		}
 	}
-	return last, nil
+	return nil
 }
 
 func (a *agents) startProfile(id string) error {

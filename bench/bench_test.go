@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 // small are parts with little to do. Each stands for the part of the same name.
 var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "raft 4",
 	"cold 1000 DIR", "readers 8 DIR", "overload 4 DIR put", "retention 40 DIR",
-	"memory 1000 DIR", "fill 1000 DIR 6", "replace 1000 DIR", "restart 1000 DIR",
+	"memory 1000 DIR", "fill 1000 DIR 6", "replace 1000 DIR", "restart 1000 DIR", "distant 1000 DIR 30ms",
 	"change 1000 DIR grow,shrink,replace 100 shipped", "change 1000 DIR shrink overload", "change 1000 DIR replace third",
 	"snapshot 1000 DIR", "restore 1000 DIR", "store-floor 1000 DIR move", "large 1000 DIR",
 	"reminders 1000 DIR", "expiry 1000 DIR", "messages 4 DIR", "idempotent 4 DIR", "workflow 4 DIR",
@@ -58,7 +58,10 @@ func TestParts(t *testing.T) {
 	for _, r := range rows {
 		for _, s := range []source{r.ours, r.theirs} {
 			name, _, _ := strings.Cut(s.part, " ")
-			if v, ok := measured[name]; ok && v[s.value] <= 0 {
+			v, ok := measured[name]
+			_, hasValue := v[s.value]
+			mayBeZero := hasValue && strings.HasSuffix(s.value, "/slow")
+			if ok && v[s.value] <= 0 && !mayBeZero {
 				t.Errorf("row %s: part %s has no %q: %v", r.name, name, s.value, v)
 			} else if !ok && name != "" && name != "rebalance" && !slices.Contains(peers, name) { // these take minutes
 				t.Errorf("row %s: no test of part %q", r.name, name)
@@ -98,6 +101,10 @@ func TestResult(t *testing.T) {
 	less := row{ours: source{"p", "v"}, wanted: 5, less: true}
 	if got := less.result(rounds); got.Ours != 20 || got.Theirs != 5 || got.Ratio != 0.25 {
 		t.Errorf("%+v", got)
+	}
+	none := row{ours: source{"p", "none"}, theirs: source{"q", "v"}, less: true}
+	if got := none.result(rounds); got.Ours != 0 || got.Ratio != 9999 {
+		t.Errorf("got %+v, want a finite ratio", got)
 	}
 	worst := row{ours: source{"p", "v"}, theirs: source{"q", "v"}, worst: true}
 	if got := worst.result(rounds); got.Ours != 10 || got.Theirs != 20 || got.Ratio != 0.5 {

@@ -12,6 +12,10 @@ import (
 	"chainmail/engine/protocol"
 )
 
+// slowCall is the latency above which a call counts as slow. Unlike p99, the number of slow calls does
+// not improve if a change merely takes longer.
+const slowCall = 10 * time.Millisecond
+
 // coldCalls is an open-loop load of reads and writes of cold keys over HTTP, in equal parts.
 type coldCalls struct {
 	*load.Steady
@@ -129,6 +133,8 @@ func (c *coldCalls) finish(v values) {
 	v["p50"] = ms(latency.Quantile(0.5))
 	v["p99"] = ms(latency.Quantile(0.99))
 	v["longest"] = ms(latency.Longest())
+	v["slow"] = float64(latency.Above(slowCall))
+	v["hundredth"] = float64(latency.Count()) / 100
 	v["made"] = float64(c.made.Load())
 	v["succeeded"] = float64(c.succeeded.Load())
 }

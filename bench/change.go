@@ -68,8 +68,9 @@ func partChange(keys int, dir, names, rate, build string) (values, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", c.name, err)
 		}
-		progress("== %s, %s: %.1f s; p50 %.1f, p99 %.0f, max %.0f ms; %.1f processor s; %.0f MB written; %.0f of %.0f calls failed",
-			c.name, cmp.Or(build, "this program"), v["took"], v["p50"], v["p99"], v["longest"],
+		progress("== %s, %s: %.1f s; p50 %.1f, p99 %.0f, max %.0f ms; %.0f calls above %s; "+
+			"%.1f processor s; %.0f MB written; %.0f of %.0f calls failed",
+			c.name, cmp.Or(a.program, "this program"), v["took"], v["p50"], v["p99"], v["longest"], v["slow"], slowCall,
 			v["processor"], v["written"], v["made"]-v["succeeded"], v["made"])
 		for name, x := range v {
 			all[c.name+"/"+name] = x
@@ -78,8 +79,8 @@ func partChange(keys int, dir, names, rate, build string) (values, error) {
 	return all, nil
 }
 
-// measureChange makes a change under calls. Unlike measure, it counts only until the change ends,
-// because the members are never quiet under calls.
+// measureChange makes a change under calls, which end with it. The processor time and the bytes count
+// until the members are quiet, so they include the compactions that follow.
 func (a *agents) measureChange(c change, keys int, rate string) (values, error) {
 	estimate, err := a.prepare(c)
 	if err != nil {
@@ -98,13 +99,16 @@ func (a *agents) measureChange(c change, keys int, rate string) (values, error) 
 	began := time.Now()
 	err = a.apply(c)
 	v["took"] = time.Since(began).Seconds()
-	after := a.cost()
-	v["processor"] = (after.processor - before.processor).Seconds()
-	v["written"] = float64(after.writtenBytes-before.writtenBytes) / 1e6
 	calls.finish(v)
+	if err != nil {
+		return nil, err
+	}
+	after, err := a.costWhenQuiet()
 	if err := cmp.Or(err, a.endPhase()); err != nil {
 		return nil, err
 	}
+	v["processor"] = (after.processor - before.processor).Seconds()
+	v["written"] = float64(after.writtenBytes-before.writtenBytes) / 1e6
 	for _, id := range c.remove {
 		a.kill(id)
 	}
@@ -182,6 +186,12 @@ func (a *agents) cost() (sum cost) {
 		sum.writtenBytes += writtenBytes(m.cmd.Process.Pid)
 	}
 	return sum
+}
+
+// costWhenQuiet waits until the cluster is quiet, and returns its cost at the beginning of that time.
+func (a *agents) costWhenQuiet() (sum cost, err error) {
+	err = a.watchUntilQuiet(func(usages) { sum = a.cost() })
+	return sum, err
 }
 
 // writtenBytes returns what a running process has written to disks.

@@ -51,7 +51,9 @@ func baselineRows(c change, what string, writtenMB float64) []row {
 		timeRow(c.name+"/time", what, allChangesPart, c.name+"/"),
 		{name: c.name + "/p99", what: "p99 of the calls meanwhile", unit: "ms", less: true, ours: value("p99"),
 			beside: "before", theirs: value("before")},
-		countRow(c.name+"/written", "written to disk by all members", "MB", value("written"), writtenMB),
+		{name: c.name + "/slow", what: "calls that took more than 10 ms", unit: "calls", less: true, ours: value("slow"),
+			beside: "1% of the calls", theirs: value("hundredth")},
+		countRow(c.name+"/written", "written to disk by all members, with the compactions that follow", "MB", value("written"), writtenMB),
 		succeededRow(c.name+"/calls", allChangesPart, c),
 	}
 }

@@ -5,8 +5,10 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -19,6 +21,10 @@ import (
 
 // fillBatchKeys is the number of keys in one write of fillStores.
 const fillBatchKeys = 1000
+
+// loaderVariable is the environment variable with another build of this program, whose partFill does the
+// work of loadOnce. Only a build itself knows the format of its stores.
+const loaderVariable = "CHAINMAIL_BENCH_LOADER"
 
 // partFill measures nothing. It only fills the cache, which needs no quiet machine.
 func partFill(keys int, dir string, members int, build string) (values, error) {
@@ -38,6 +44,9 @@ func loadOnce(keys int, dir, build string, ids []string) (string, error) {
 	if _, err := os.Stat(loaded); err == nil {
 		return loaded, nil
 	}
+	if loader := os.Getenv(loaderVariable); loader != "" {
+		return loaded, loadWith(loader, "part", "fill", strconv.Itoa(keys), dir, strconv.Itoa(len(ids)), build)
+	}
 	partial := loaded + ".partial" // a later run must not use what an interrupted one has left
 	if err := os.RemoveAll(partial); err != nil {
 		return "", err
@@ -52,6 +61,18 @@ func loadOnce(keys int, dir, build string, ids []string) (string, error) {
 		return "", err
 	}
 	return loaded, os.Rename(partial, loaded)
+}
+
+// loadWith runs partFill in another build of this program.
+func loadWith(program string, args ...string) error {
+	cmd := exec.Command(program, args...)
+	cmd.Env = append(os.Environ(), loaderVariable+"=")
+	c, err := startCommand(cmd)
+	if err != nil {
+		return err
+	}
+	err = c.Decode(new(values))
+	return cmp.Or(c.stop(), err)
 }
 
 func loadFounders(keys int, dir, build string) error {

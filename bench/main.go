@@ -62,6 +62,7 @@ type options struct {
 	profile string
 	rows    []row
 
+	hasRounds        bool // the flag was given, so it applies to slow rows too
 	versus, workload string
 	other            string // the program of the build versus
 }
@@ -70,7 +71,8 @@ type options struct {
 // exits if a flag is unknown.
 func parseOptions(args []string) (o options, err error) {
 	flags := flag.NewFlagSet("bench", flag.ExitOnError)
-	flags.IntVar(&o.rounds, "rounds", 0, "how often everything is measured; the medians are printed (default 5, or 3 for the main rows)")
+	flags.IntVar(&o.rounds, "rounds", 0, "how often everything is measured; the medians are printed "+
+		"(default 5; 3 for the main rows; 1 or 3 for slow ones)")
 	flags.IntVar(&o.keys, "keys", moveKeys, "number of keys in the rows below move and change/large; the others below change have a third")
 	flags.IntVar(&o.calls, "calls", moveCallsPerSecond, "calls per second in those rows, if they have any")
 	full := flags.Bool("full", false, "measure all rows, not only the main ones")
@@ -92,7 +94,8 @@ func parseOptions(args []string) (o options, err error) {
 	for flags.Parse(args); flags.NArg() > 0; flags.Parse(flags.Args()[1:]) {
 		names = append(names, flags.Arg(0))
 	}
-	if o.rounds == 0 {
+	o.hasRounds = o.rounds != 0
+	if !o.hasRounds {
 		o.rounds = 5
 		if len(names) == 0 && !*full && o.workload == "" {
 			o.rounds = 3

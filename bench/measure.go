@@ -32,8 +32,8 @@ func (r result) wanted() string {
 
 // measure measures rows that share a part. Each round runs every part once.
 func measure(ctx context.Context, rows []row, o options) ([]result, error) {
-	if rows[0].slow != "" {
-		o.rounds = min(o.rounds, max(rows[0].slowRounds, 1))
+	if rows[0].slow != "" && !o.hasRounds {
+		o.rounds = max(rows[0].slowRounds, 1)
 	}
 	var parts []string
 	for _, r := range rows {
@@ -75,7 +75,8 @@ func measure(ctx context.Context, rows []row, o options) ([]result, error) {
 // measureParts runs each part in a process of its own, one after the other.
 func measureParts(ctx context.Context, parts []string, o options) (map[string]values, error) {
 	out := map[string]values{}
-	flags := strings.NewReplacer("KEYS/3", strconv.Itoa(o.keys/3), "KEYS", strconv.Itoa(o.keys), "CALLS", strconv.Itoa(o.calls))
+	flags := strings.NewReplacer("KEYS/3", strconv.Itoa(o.keys/3), "KEYS*10", strconv.Itoa(o.keys*10),
+		"KEYS", strconv.Itoa(o.keys), "CALLS", strconv.Itoa(o.calls))
 	for _, part := range parts {
 		if err := announceProfiles(o.profile, part); err != nil {
 			return nil, err
@@ -94,7 +95,7 @@ func measurePart(ctx context.Context, part string, o options) (v values, err err
 	dir, start := o.dir, func(args ...string) (*child, error) { return startChild(args[0], args[1:]...) }
 	if isOther {
 		dir = filepath.Join(dir, "other") // parts share the stores that they find beside their directory
-		start = func(args ...string) (*child, error) { return startOther(o.other, args...) }
+		start = func(args ...string) (*child, error) { return o.startOther(args...) }
 	}
 	args := strings.Fields(part)
 	if i := slices.Index(args, "DIR"); i >= 0 {
@@ -129,13 +130,22 @@ func (r row) result(rounds []map[string]values) result {
 		if r.less {
 			a, b = b, a
 		}
-		ratios = append(ratios, a/b)
+		ratios = append(ratios, ratio(a, b))
 	}
 	if r.worst {
 		i := slices.Index(ratios, slices.Min(ratios))
 		return result{r.name, ours[i], r.unit, r.beside, theirs[i], ratios[i], r.target, len(rounds)}
 	}
 	return result{r.name, median(ours), r.unit, r.beside, median(theirs), median(ratios), r.target, len(rounds)}
+}
+
+// ratio returns a/b. It is finite even if b is a count of 0, because JSON has no infinity.
+func ratio(a, b float64) float64 {
+	const maxRatio = 9999
+	if a == b {
+		return 1
+	}
+	return min(a/b, maxRatio)
 }
 
 func median(xs []float64) float64 {

@@ -11,6 +11,7 @@ const (
 	restartPart  = "restart KEYS DIR"
 	snapshotPart = "snapshot KEYS DIR"
 	restorePart  = "restore KEYS DIR"
+	tenfoldPart  = "replace KEYS*10 DIR"
 	moveFloor    = "store-floor KEYS DIR move"
 	// restoreDivisor reduces the keys of restorePart, because each is written by a call.
 	restoreDivisor = 10
@@ -45,8 +46,14 @@ func moveRows() []row {
 	}
 	rows = append(rows,
 		row{name: "move-long/3m", what: "a replacement with 3 million keys: processor time for each", unit: "µs", less: true,
-			ours: source{"replace 3000000 DIR", "processor"}, beside: "with 300,000 keys",
-			theirs: source{replacePart, "processor"}, target: 1 / 1.5, slow: "10 minutes"})
+			ours: source{tenfoldPart, "processor"}, beside: "with 300,000 keys",
+			theirs: source{replacePart, "processor"}, target: 1 / 1.3, slow: "10 minutes"},
+		row{name: "move-long/3m/rate", what: "keys moved meanwhile", unit: "keys/s",
+			ours: source{tenfoldPart, "rate"}, beside: "with 300,000 keys",
+			theirs: source{replacePart, "rate"}, target: 1 / 1.3, slow: "10 minutes"},
+		row{name: "move-long/distant", what: "a replacement with 300,000 keys and a round trip of 30 ms", unit: "s", less: true,
+			ours: source{"distant KEYS DIR 30ms " + shipped, "took"}, beside: "without a delay",
+			theirs: source{"distant KEYS DIR 0s " + shipped, "took"}, target: 1 / 1.5, slow: "2 minutes"})
 	return append(rows, changeRows()...)
 }
 

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -17,7 +18,8 @@ var page = filepath.Join("..", "docs", "internals", "benchmarks.md")
 
 // published selects the rows of the page, as arguments of the command would.
 var published = []string{
-	"write", "durable", "messages", "workflow", "expiry/p99", "overload/put", "move/replace/rate", "change/baseline/shrink",
+	"write", "durable", "messages", "workflow", "expiry/p99", "overload/put", "move/replace/rate",
+	"change/baseline/shrink/time", "change/baseline/shrink/p99", "change/baseline/shrink/calls",
 }
 
 // pageRows returns the rows that --write measures. It omits those that only compare with a target.
@@ -39,7 +41,8 @@ func writePage(got []result) error {
 	if err != nil {
 		return fmt.Errorf("find out which commit was measured: %w", err)
 	}
-	when := time.Now().Format(time.DateOnly) + ", at commit " + strings.TrimSpace(string(commit))
+	when := fmt.Sprintf("%s, at commit %s. All members and callers share %d cores",
+		time.Now().Format(time.DateOnly), strings.TrimSpace(string(commit)), runtime.NumCPU())
 	new := results.ReplaceAllLiteralString(string(text), formatResults(got, when))
 	return errors.Join(os.WriteFile(page, []byte(new), 0o644), os.WriteFile(chartFile, drawChart(new), 0o644))
 }

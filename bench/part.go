@@ -25,6 +25,7 @@ var parts = map[string]func(a arguments) (values, error){
 	},
 	"fill":     func(a arguments) (values, error) { return partFill(a.number(0), a.text(1), a.number(2), a.text(3)) },
 	"replace":  func(a arguments) (values, error) { return partReplace(a.number(0), a.text(1)) },
+	"distant":  func(a arguments) (values, error) { return partDistant(a.number(0), a.text(1), a.text(2), a.text(3)) },
 	"restart":  func(a arguments) (values, error) { return partRestart(a.number(0), a.text(1)) },
 	"snapshot": func(a arguments) (values, error) { return partSnapshot(a.number(0), a.text(1)) },
 	"restore": func(a arguments) (values, error) {

@@ -13,14 +13,14 @@ type row struct {
 	wanted           float64 // the wanted value
 	target           float64 // the wanted ratio; 0: none
 	less             bool    // a smaller number is better
-	slow             string  // how long a slow row takes; such a row is measured in one round only
+	slow             string  // how long a slow row takes; by default it is measured in one round
 	slowRounds       int     // the rounds of a slow row that needs more than one
 	worst            bool    // the row shows its worst round, because a median would hide a failure
 	main             bool    // the row is measured without --full
 }
 
 // source is a value of a measurement. The measurement is a part of this program with its arguments.
-// DIR stands for an empty directory on the disk, and KEYS, KEYS/3 and CALLS for those flags.
+// DIR stands for an empty directory on the disk, and KEYS, KEYS/3, KEYS*10 and CALLS for those flags.
 type source struct{ part, value string }
 
 const (

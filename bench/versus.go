@@ -57,12 +57,28 @@ func compare(ctx context.Context, o options) (err error) {
 	return measureAll(ctx, rows, o)
 }
 
-// startOther starts a part of the other build, in its own source tree. It uses no cache, because its
-// stores may have another format, and writes no profiles.
-func startOther(program string, args ...string) (*child, error) {
+// startOther starts a part for the other build, in its source tree. It writes no profiles. It has its
+// own cache, because its stores may have another format.
+//
+// A part that drives the shipped program is run by this program, so both builds are measured by the same
+// code, and for values that the other one does not know.
+func (o options) startOther(args ...string) (*child, error) {
+	cache := os.Getenv(cacheVariable)
+	if cache != "" {
+		cache = filepath.Join(cache, "versus-"+filepath.Base(o.versus))
+	}
+	program, env := o.other, append(os.Environ(), cacheVariable+"="+cache, profileVariable+"=")
+	if slices.Contains(args, shipped) {
+		self, err := os.Executable()
+		if err != nil {
+			return nil, err
+		}
+		program = self
+		env = append(env, loaderVariable+"="+o.other)
+	}
 	cmd := exec.Command(program, append([]string{"part"}, args...)...)
-	cmd.Dir = filepath.Dir(program)
-	cmd.Env = append(os.Environ(), cacheVariable+"=", profileVariable+"=")
+	cmd.Dir = filepath.Dir(o.other)
+	cmd.Env = env
 	return startCommand(cmd)
 }
 
@@ -195,7 +211,7 @@ func compareTurns(ctx context.Context, o options) (err error) {
 		return err
 	}
 	defer func() { err = cmp.Or(err, ours.stop()) }()
-	theirs, err := startOther(o.other, "turns", o.workload, filepath.Join(o.dir, "theirs"))
+	theirs, err := o.startOther("turns", o.workload, filepath.Join(o.dir, "theirs"))
 	if err != nil {
 		return err
 	}
@@ -217,8 +233,8 @@ func compareTurns(ctx context.Context, o options) (err error) {
 		}
 		ratios = append(ratios, got[0]["rate"]/got[1]["rate"])
 	}
-	ratio := median(ratios) // sorts them
-	fmt.Printf("%s: %.2f times as fast (%.2f to %.2f)\n", o.workload, ratio, ratios[turns/4], ratios[turns-1-turns/4])
+	middle := median(ratios) // sorts them
+	fmt.Printf("%s: %.2f times as fast (%.2f to %.2f)\n", o.workload, middle, ratios[turns/4], ratios[turns-1-turns/4])
 	fmt.Printf("this build%s\n%s%s\n", means[0], o.versus, means[1])
 	return nil
 }

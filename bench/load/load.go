@@ -192,5 +192,16 @@ func (h *Histogram) Quantile(q float64) time.Duration {
 	return h.longest
 }
 
+// Count returns the number of durations.
+func (h *Histogram) Count() int { return h.count }
+
+// Above returns the number of durations in the buckets above that of d.
+func (h *Histogram) Above(d time.Duration) (count int) {
+	for _, n := range h.buckets[bucketOf(d)+1:] {
+		count += int(n)
+	}
+	return count
+}
+
 // Longest returns the longest duration.
 func (h *Histogram) Longest() time.Duration { return h.longest }

@@ -61,5 +61,8 @@ func TestSteady(t *testing.T) {
 		if after.count != 2000 || after.Longest() != time.Second || after.Quantile(0.99) != 0 || err != nil {
 			t.Errorf("%d calls, at most %s, error %v", after.count, after.Longest(), err)
 		}
+		if got := after.Above(10 * time.Millisecond); got != 1 {
+			t.Errorf("got %d calls above 10 ms, want 1", got)
+		}
 	})
 }
