@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/actor"
 	"chainmail/server"
 )
 
@@ -51,14 +52,14 @@ type usage struct {
 
 // partAgent runs "cluster agent", and answers the parent's requests. The process outlives a member
 // that leaves, so that all work of that member can be counted.
-func partAgent(config string) error {
+func partAgent(config string, types []actor.Registered) error {
 	started := make(chan *chainmail.Node, 1)
 	setup := func(_ context.Context, n *chainmail.Node, _ *http.ServeMux) error {
 		started <- n
 		return nil
 	}
 	go func() {
-		if err := runCommandLine(server.Program{Setup: setup}, "agent", "--config", config); err != nil {
+		if err := runCommandLine(server.Program{Types: types, Setup: setup}, "agent", "--config", config); err != nil {
 			exit(err)
 		}
 	}()

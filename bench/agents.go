@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -39,6 +40,8 @@ type agents struct {
 	running map[string]*child
 	network *slowNetwork // between the members; nil: they reach each other directly
 	calls   atomic.Int64 // made so far; it selects the next key
+
+	hasOutsideCallers bool // the members have outsideTypes and outsideMemoryBytes
 
 	phase       string        // name of the running measurement, or ""
 	commandTime time.Duration // processor time of its commands
@@ -96,7 +99,11 @@ func copyDir(to, from string) error {
 
 // add configures and starts new members.
 func (a *agents) add(ids ...string) (err error) {
-	memory := cmp.Or(os.Getenv(memoryVariable), fmt.Sprint(agentMemoryBytes))
+	memoryBytes := agentMemoryBytes
+	if a.hasOutsideCallers {
+		memoryBytes = outsideMemoryBytes
+	}
+	memory := cmp.Or(os.Getenv(memoryVariable), fmt.Sprint(memoryBytes))
 	s := process.Settings{Store: "pebble", Multiplier: 1,
 		Extra: fmt.Sprintf("log_level = \"error\"\nlimits {\n  memory = %q\n}\n", memory)}
 	for _, id := range ids {
@@ -133,7 +140,7 @@ func (a *agents) start(ids ...string) (err error) {
 		if config := a.configs[id].Config(); a.program != "" {
 			a.running[id], err = startProgram(a.program, "agent", "--config", config, "--stop-on-stdin-eof")
 		} else {
-			a.running[id], err = startChild("agent", config)
+			a.running[id], err = startChild("agent", config, strconv.FormatBool(a.hasOutsideCallers))
 		}
 		if err != nil {
 			delete(a.running, id)
@@ -179,29 +186,36 @@ func (a *agents) run(args ...string) error {
 
 // runAt runs a command with the HTTP API of the given member, and returns its output.
 func (a *agents) runAt(id string, args ...string) ([]byte, error) {
+	out, used, err := a.runCommand(id, a.phase, args)
+	a.commandTime += used
+	return out, err
+}
+
+// runCommand is like runAt, but also returns the command's processor time, and is safe for concurrent
+// use. See partCommand for profile.
+func (a *agents) runCommand(id, profile string, args []string) ([]byte, time.Duration, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	args = append(args, "--http-addr", a.configs[id].HTTP)
 	if !slices.Contains(args, "--timeout") {
 		args = append(args, "--timeout", waitTimeout.String())
 	}
-	cmd := exec.Command(self, append([]string{"part", "command", a.phase}, args...)...)
+	cmd := exec.Command(self, append([]string{"part", "command", profile}, args...)...)
 	if a.program != "" {
 		cmd = exec.Command(a.program, args...)
 	}
 	var messages bytes.Buffer
 	cmd.Stderr = &messages
 	if _, err := cmd.StdinPipe(); err != nil { // see exitWithParent
-		return nil, err
+		return nil, 0, err
 	}
 	out, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("cluster %s: %s%s: %w", strings.Join(args, " "), out, &messages, err)
+		return nil, 0, fmt.Errorf("cluster %.200s: %s%s: %w", strings.Join(args, " "), out, &messages, err)
 	}
-	a.commandTime += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	return out, nil
+	return out, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), nil
 }
 
 // memberStatus has fields of admin.MemberStatus that all builds encode in the same way.
@@ -290,7 +304,6 @@ func (a *agents) startProfile(id string) error {
 
 // startPhase starts the profiles of all members, if they are wanted. endPhase writes them.
 func (a *agents) startPhase(phase string) error {
-	progress("%s", phase)
 	a.phase = phase
 	a.commandTime = 0
 	for id := range a.running {
@@ -310,6 +323,7 @@ func (a *agents) endPhase() error {
 // measure returns what all members and commands use from the start of work until the cluster is
 // quiet again. Copies is the sum over the members that have gained some.
 func (a *agents) measure(phase string, work func() error) (sum usage, _ error) {
+	progress("%s", phase)
 	if err := a.startPhase(phase); err != nil {
 		return sum, err
 	}

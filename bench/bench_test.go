@@ -39,7 +39,11 @@ var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "ra
 func TestParts(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	measured := map[string]values{}
-	for _, part := range small {
+	all := slices.Clone(small)
+	for _, o := range operations {
+		all = append(all, "outside "+o.name+" DIR")
+	}
+	for _, part := range all {
 		name, rest, _ := strings.Cut(part, " ")
 		t.Run(name, func(t *testing.T) {
 			a := strings.Fields(strings.Replace(rest, "DIR", t.TempDir(), 1))

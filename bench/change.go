@@ -91,6 +91,7 @@ func (a *agents) measureChange(c change, keys int, rate string) (values, error) 
 	if err != nil {
 		return nil, err
 	}
+	progress("%s", c.name)
 	if err := a.startPhase(c.name); err != nil {
 		return nil, err
 	}

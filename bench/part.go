@@ -54,13 +54,19 @@ var parts = map[string]func(a arguments) (values, error){
 	"retention":  func(a arguments) (values, error) { return partRetention(a.number(0), a.text(1)) },
 	"readers":    func(a arguments) (values, error) { return partSlowReaders(a.number(0), a.text(1)) },
 	"cold":       func(a arguments) (values, error) { return partColdReads(a.number(0), a.text(1)) },
+	"outside":    func(a arguments) (values, error) { return partOutside(a.text(0), a.text(1), a.number(2)) },
 	"reminders":  func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
 }
 
 // helpers are processes that parts start.
 var helpers = map[string]func(a arguments) error{
-	"member":        func(a arguments) error { return partMember(a.text(0), a.text(1), a.text(2)) },
-	"agent":         func(a arguments) error { return partAgent(a.text(0)) },
+	"member": func(a arguments) error { return partMember(a.text(0), a.text(1), a.text(2)) },
+	"agent": func(a arguments) error {
+		if a.text(1) == "true" { // see agents.hasOutsideCallers
+			return partAgent(a.text(0), outsideTypes)
+		}
+		return partAgent(a.text(0), nil)
+	},
 	"command":       func(a arguments) error { return partCommand(a.text(0), a[1:]) },
 	"caller":        func(a arguments) error { return partCaller(a.number(0), a.text(1)) },
 	"turns":         func(a arguments) error { return partTurns(a.text(0), a.text(1)) },
