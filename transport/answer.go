@@ -58,6 +58,7 @@ type controlServer struct {
 	checkLarge func(frame) error  // authenticates the first chunk of a large frame; nil if not needed
 	admit      func([]byte) error // takes a client slot once a request authenticates; nil if not needed
 	code       func(error) uint16 // maps an error to its wire code
+	ackAt      time.Time          // when ackingClientConn sends a pong; zero between large requests
 	// writeLock is a channel of capacity 1. It is not a sync.Mutex because a write may
 	// block, and time does not advance in a synctest bubble while a goroutine waits for a mutex.
 	writeLock  chan struct{}
@@ -200,7 +201,7 @@ func (s *controlServer) serve() {
 	if s.isMember() {
 		fr = newFrameReader(s.conn, s.maxPayload)
 	} else {
-		fr = newClientFrameReader(s.conn, s)
+		fr = newClientFrameReader(ackingClientConn{s.conn, s}, s)
 		// Only clients have non-blocking requests. These have no goroutine that sends their
 		// answer, and no context that ends with the connection.
 		s.t.wg.Go(func() { s.answerLoop(ctx) })
@@ -214,6 +215,7 @@ func (s *controlServer) serve() {
 func (s *controlServer) readLoop(ctx context.Context, fr *frameReader) error {
 	for {
 		f, err := fr.next()
+		s.ackAt = time.Time{}
 		if err == nil {
 			err = s.handleFrame(ctx, f)
 		} else if errors.Is(err, ErrBusy) {

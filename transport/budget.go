@@ -2,6 +2,7 @@ package transport
 
 import (
 	"fmt"
+	"net"
 	"time"
 
 	"chainmail/internal/budget"
@@ -34,6 +35,7 @@ func (s *controlServer) admitLarge(f frame, size int) (release func(), err error
 			return nil, err
 		}
 	}
+	s.ackAt = time.Now().Add(clientPingInterval)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	size += requestOverhead
@@ -47,6 +49,23 @@ func (s *controlServer) admitLarge(f frame, size int) (release func(), err error
 		defer s.mu.Unlock()
 		s.bytes.Release(size)
 	}, nil
+}
+
+// ackingClientConn sends a pong in each clientPingInterval while a large request arrives. On a slow
+// link, the client's pings wait behind that. It would take this member for hung, and send it to another.
+type ackingClientConn struct {
+	net.Conn
+	s *controlServer
+}
+
+func (c ackingClientConn) Read(b []byte) (int, error) {
+	if s := c.s; !s.ackAt.IsZero() && time.Now().After(s.ackAt) {
+		s.ackAt = time.Now().Add(clientPingInterval)
+		if err := s.write(frame{typ: pong}); err != nil {
+			return 0, err
+		}
+	}
+	return c.Conn.Read(b)
 }
 
 // reserve charges a large answer to the connection's byte budget until it is sent, and fails if

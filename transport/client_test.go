@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"chainmail/internal/budget"
+	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 )
 
@@ -211,6 +212,52 @@ func TestClientsLeaveMembersThatHang(t *testing.T) {
 			if took := time.Since(begin); err == nil || errors.Is(err, ErrUnreachable) || took < want-clientPingInterval || took > want {
 				t.Errorf("a member that %s: %v after %s", addr, err, took)
 			}
+		}
+	})
+}
+
+// slowLink is a connection whose writes are buffered at once, and pass at 64 KiB a second.
+type slowLink struct {
+	net.Conn
+	buffered chan []byte
+}
+
+func (c slowLink) Write(b []byte) (int, error) {
+	for chunk := range slices.Chunk(bytes.Clone(b), 4<<10) {
+		c.buffered <- chunk
+	}
+	return len(b), nil
+}
+
+func (c slowLink) SetWriteDeadline(time.Time) error { return nil }
+
+func (c slowLink) carry(ctx context.Context) {
+	for {
+		select {
+		case chunk := <-c.buffered:
+			syncx.Sleep(ctx, time.Duration(len(chunk))*time.Second/(64<<10))
+			c.Conn.Write(chunk)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// The client's pings wait behind its request, for much longer than hungTimeout.
+func TestClientWaitsWhileItsLargeRequestArrives(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		n := inMemory(t)
+		n.start("b", &recorder{}, welcomes)
+		x := n.visitor("x", nil)
+		x.cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			conn, err := n.dial(ctx, addr)
+			link := slowLink{conn, make(chan []byte, 1024)}
+			go link.carry(t.Context())
+			return link, err
+		}
+		large := make([]byte, 512<<10)
+		if got, _, err := x.Request(t.Context(), "b", 1, large); err != nil || len(got) != len(large) {
+			t.Errorf("got %d bytes and %v, want the echo of %d bytes", len(got), err, len(large))
 		}
 	})
 }

@@ -136,8 +136,9 @@
 // Except on raft and heartbeat connections, the dialer pings every 15 seconds and the listener
 // answers with a pong. A connection is considered dead if nothing arrives for 45 seconds, or if a
 // write of up to 256 KiB takes more than 10 seconds. A client pings every 500 ms while it waits
-// for a response, and closes the connection after 1.5 seconds without an answer. The dialer closes
-// a control connection that has carried no request for 45 seconds.
+// for a response, and closes the connection after 1.5 seconds without an answer. So while a large
+// request arrives, the listener sends a pong every 500 ms. The dialer closes a control connection
+// that has carried no request for 45 seconds.
 //
 // The listener of a lane sends a pong within 500 ms of any bytes that it reads, not only of a ping.
 // Its correlation is the number of bytes read since the handshake. If the dialer waits for a pong
