@@ -258,7 +258,8 @@ func (r *receiver) askSources(f *session) {
 		if inFlight >= maxPulls {
 			return
 		}
-		if phase == comparing && !r.isSourceNeeded(f, src.id) {
+		// A refill that is done asks only for mayReportRefill, which needs its answers after a declared loss too.
+		if phase == comparing && !f.done && !r.isSourceNeeded(f, src.id) {
 			continue // the fill would end without its answer
 		}
 		r.askSource(f, src, phase)
