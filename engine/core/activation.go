@@ -52,6 +52,8 @@ type operation struct {
 	former  string         // the former owner, which is sent Release until giveUp, or the formerWriter that a Probe waits for
 	began   protocol.Time  // when the request was first sent
 	giveUp  protocol.Time  // when to stop waiting for slow members; see proposer.noteAnswer
+
+	inquiries []inquiry // at most one for each replica
 }
 
 type actState uint8

@@ -61,8 +61,11 @@ func TestDamagedMemory(t *testing.T) {
 		}},
 		"sent whole": {bad: owner, what: "copy", after: func(s *scene) {
 			spoil(s.cores[owner])
+			a := s.cores[owner].copies.cached(key).act
+			a.begin(s.cores[owner].env)
+			s.cores[owner].owner.proposer.newOp(a) // as if a replica had not answered yet
 			s.step(owner, s.now, &Recv{protocol.Message{From: other, To: owner, FromInc: s.cores[other].env.cfg.Incarnation, Version: 5,
-				Body: &protocol.Accepted{Key: key, Code: protocol.CodeNeedFull}}})
+				Body: &protocol.Accepted{Op: a.op, Key: key, Code: protocol.CodeNeedFull}}})
 		}},
 		"written back": {bad: owner, what: "commit", during: func(c *Core) {
 			a := c.copies.cached(key).act

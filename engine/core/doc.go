@@ -21,6 +21,7 @@
 //	mailboxes    mailbox.go, wait.go          limits and deadlines of the messages that activations hold
 //	admission    admission.go                 limits the calls while the member is overloaded
 //	proposer     proposer.go                  sends the requests of activations to their replicas
+//	             inquiry.go                   repeats them without their pages
 //	readLeases   lease.go                     decides which activations may answer reads alone
 //	owner        owner.go, execute.go         activations of the keys that this member owns
 //	             round.go                     their commits
@@ -41,6 +42,7 @@
 //	pull, session, filled       which ranges a member needs, and when it has them
 //	bulk, bulkbatch             the first copy of a range, from any one replica
 //	digests, fetch, source      the comparison with a read quorum, and what has changed since
+//	single                      pulls a key for which a call waits
 //	sweep, compare, expedite    finds the copies that other members lack, or that are no longer needed
 //	offer, offerstream          pushes those copies
 //	sums, assignment, arcs      range digests of the local copies; the ranges and replica sets of a member

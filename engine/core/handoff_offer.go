@@ -69,6 +69,8 @@ type offer struct {
 	to     []string              // recipients of a repair; nil: all other members of S and S'
 	fence  uint64                // the key's location.fence when the offer was made
 	bytes  int                   // size of the copy
+	// follows is the operation of an owner whose pages may still be on their way, or 0.
+	follows uint64
 
 	isExpedited bool // see expediter
 }
@@ -179,6 +181,21 @@ func (h *handover) startRepair(s *slot, to []string) {
 		to = union(o.to, to)
 	}
 	h.open(&offer{slot: s, stamp: s.stamp, since: h.env.now, repair: true, to: to, fence: fence})
+}
+
+// startRepairAfter is like startRepair for all replicas, for an owner whose last operation is op.
+func (h *handover) startRepairAfter(s *slot, op uint64) {
+	h.startRepair(s, nil)
+	if s.offer != nil {
+		s.offer.follows = op
+	}
+}
+
+// mayOvertakeCommit reports whether the pages of a large copy may still be on their way to a member.
+// Offers have another lane than commits, so that member may ask for them meanwhile.
+func (h *handover) mayOvertakeCommit(o *offer, to string) bool {
+	isUnanswered := h.cluster.peer(to).answeredOp < o.follows
+	return isUnanswered && o.bytes > minWindowBytes && h.env.now-o.since < stallTimeout
 }
 
 // hadOutage reports whether a member was lost or has come back since the last complete repair.
@@ -440,7 +457,9 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 			h.completeIfAcked(s)
 		case protocol.CodeNeedFull:
 			h.cluster.peer(m.From).tookCopyAt = h.env.now
-			h.queueOffer(m.From, s.offer, withPages)
+			if !h.mayOvertakeCommit(s.offer, m.From) { // otherwise it asks again after the next offer
+				h.queueOffer(m.From, s.offer, withPages)
+			}
 		case protocol.CodeRefused:
 			// The member has promised a higher epoch, so it takes the state only from a newer
 			// write.

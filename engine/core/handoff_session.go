@@ -22,8 +22,8 @@ type session struct {
 	needs          [][]string    // replica sets to fill from; each needs a read quorum
 	bulk           bulkCopy
 	sources        map[string]*sourceState
-	pendingFetches queue[*slot]         // slots for which a source has a newer state; checked round-robin
-	singles        map[singlePull]retry // unanswered single-key pulls
+	pendingFetches queue[*slot]             // slots for which a source has a newer state; checked round-robin
+	singles        map[singlePull]*openPull // unanswered single-key pulls
 	done           bool
 	hasFilled      bool // this member has filled something
 	startsEmpty    bool // a whole replica set lost its data, so its keys start out empty
@@ -91,26 +91,6 @@ func (f *session) replace(next session) {
 	*f = next
 }
 
-// answered lists the sources that have answered a pull for a single key, so that the key can count
-// as filled before its range is. If its slot is evicted, they are asked again.
-type answered struct {
-	session uint64 // serial of the session in which they answered
-	by      []string
-	until   protocol.Time // the slot is pinned until then, so that the request that waits can be repeated
-}
-
-// answered reports whether a source has answered a single-key pull for the slot's key, during the
-// fill with the given serial number.
-func (s *slot) answered(session uint64, source string) bool {
-	return s.one != nil && s.one.session == session && slices.Contains(s.one.by, source)
-}
-
-// singlePull identifies the pull of one key from one source.
-type singlePull struct {
-	key  protocol.Key
-	from string
-}
-
 // retry is the backoff state of a request: when it may be resent, and the current delay.
 type retry struct{ at, pause protocol.Time }
 
@@ -118,29 +98,6 @@ type retry struct{ at, pause protocol.Time }
 func (r *retry) backOff(now, minimum, maximum protocol.Time) {
 	r.pause = min(max(2*r.pause, minimum), maximum)
 	r.at = now + r.pause
-}
-
-// The delay before a single-key pull is retried begins at singleRetryDelay. A call waits for the answer,
-// so it cannot wait for a LossCheck behind the transfers.
-const (
-	singleRetryDelay    = 2 * receivingWait
-	maxSingleRetryDelay = 1000 * ms
-)
-
-// trySinglePull reports whether a single-key pull may be sent now, and if so records it. Retries
-// back off exponentially, because each response carries the key's whole state and one may still be
-// in transit.
-func (f *session) trySinglePull(x singlePull, now protocol.Time) bool {
-	last := f.singles[x]
-	if now < last.at {
-		return false
-	}
-	if f.singles == nil {
-		f.singles = map[singlePull]retry{}
-	}
-	last.backOff(now, singleRetryDelay, maxSingleRetryDelay)
-	f.singles[x] = last
-	return true
 }
 
 // sourceState tracks the progress of pulling from one source. The comparison scans the source's

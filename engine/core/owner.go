@@ -173,6 +173,12 @@ func (o *owner) promised(m *protocol.Message, b *protocol.Promise) {
 		// A duplicate must not replace the promise that is already counted.
 		return
 	}
+	if isInquiry := b.Op != a.op; isInquiry && a.have.Less(b.Stamp) {
+		// The promise with the newer state is lost. This one lacks the pages, so it must not count.
+		o.proposer.closeInquiry(a, b.Op)
+		o.cluster.send(m.From, o.proposer.prepareOf(a))
+		return
+	}
 	if !protocol.SoundPages(b.Pages) {
 		// The write-back would spread the page. Nor may the promise count without its state, which
 		// may be the only one in the quorum with the last commit.
@@ -285,7 +291,7 @@ func (o *owner) retryOperation(op uint64) {
 			o.proposer.startPrepare(a)
 			return
 		}
-		o.proposer.sendPrepare(a)
+		o.proposer.repeatPrepare(a)
 	case active:
 		if a.round == nil {
 			// The last round has its quorum, but some replica may not have acknowledged it.
@@ -308,8 +314,8 @@ func (o *owner) retryOperation(op uint64) {
 	o.proposer.scheduleResend(a)
 }
 
-// repair sends the last committed state to the replicas that have not confirmed that they hold it.
-// If they still have not at the next call, it leaves them to the offers, which have backpressure.
+// repair asks the replicas that have not acknowledged the last commit whether they need its state.
+// If they still lag at the next call, it leaves them to the offers, which have backpressure.
 // Otherwise all activations would resend their states to a member that returns, ahead of calls.
 func (o *owner) repair(a *activation) {
 	if o.proposer.closeIfAllAcked(a) || a.committed.IsZero() {
@@ -324,7 +330,7 @@ func (o *owner) repair(a *activation) {
 	}
 	if a.tries == 0 {
 		for _, id := range lagging {
-			o.proposer.sendWhole(id, a.slot.id, a.op)
+			o.proposer.inquireCommit(a, id)
 		}
 		o.proposer.scheduleRetry(a, repairDelay)
 		a.tries++
@@ -332,7 +338,7 @@ func (o *owner) repair(a *activation) {
 	}
 	if len(lagging) > 0 && p.staysHere { // an orphan is handed over to all replicas anyway
 		// Offer it to all replicas, because the local copy may be the one that is behind.
-		o.handover.startRepair(a.slot, nil)
+		o.handover.startRepairAfter(a.slot, a.op)
 	}
 	o.proposer.closeOp(a)
 	a.freeWorkIfIdle(o.env)
@@ -386,6 +392,7 @@ func (o *owner) end(a *activation, reason string) {
 		// A member reports its keys as handed over only when no activation is winding down.
 		o.ending--
 	}
+	lastOp := a.op
 	o.proposer.closeOp(a)
 	o.starts.release(a)
 	o.setInFlight(a, 0)
@@ -436,7 +443,7 @@ func (o *owner) end(a *activation, reason string) {
 		o.lastUnstored = higher(o.lastUnstored, a.epoch)
 	}
 	if (a.missed || commitInFlight) && o.cluster.place(a.slot).staysHere {
-		o.handover.startRepair(a.slot, nil)
+		o.handover.startRepairAfter(a.slot, lastOp)
 	}
 }
 

@@ -15,12 +15,16 @@ type proposer struct {
 	copies    *copies
 	admission *admission
 
-	byOp   map[uint64]*activation // by the number of the operation that they wait for
-	unsent []uint64               // operations whose rounds this step has to send, see sendRounds
+	byOp      map[uint64]*activation // by the number of the operation that they wait for
+	byInquiry map[uint64]*activation // the same, by the numbers of their inquiries
+	unsent    []uint64               // operations whose rounds this step has to send, see sendRounds
 }
 
 func newProposer(e *env, view *cluster, store *copies, load *admission) *proposer {
-	return &proposer{env: e, cluster: view, copies: store, admission: load, byOp: map[uint64]*activation{}}
+	return &proposer{
+		env: e, cluster: view, copies: store, admission: load,
+		byOp: map[uint64]*activation{}, byInquiry: map[uint64]*activation{},
+	}
 }
 
 const (
@@ -31,7 +35,7 @@ const (
 	// that have not answered.
 	resendFirst    = 100 * ms
 	maxResendDelay = 800 * ms
-	// repairDelay is the delay before the state is resent to a replica that missed a commit.
+	// repairDelay is the delay before the repair of a replica that has not acknowledged a commit.
 	repairDelay = 500 * ms
 	// A replica is overdue once it has taken minorityFactor times as long as the majority, within the two
 	// bounds. A fixed time would add work to all requests once all members are slow.
@@ -67,6 +71,10 @@ func (pr *proposer) isOverdue(a *activation) bool { return pr.env.now >= a.giveU
 func (pr *proposer) closeOp(a *activation) {
 	delete(pr.byOp, a.op)
 	a.op = 0
+	for _, x := range a.inquiries {
+		delete(pr.byInquiry, x.op)
+	}
+	a.inquiries = nil
 }
 
 // renumber gives the activation's outstanding request a new operation number, so that late answers
@@ -138,13 +146,22 @@ func (pr *proposer) startPrepare(a *activation) {
 	}
 	a.have = a.slot.stamp
 	pr.newOp(a)
-	pr.sendPrepare(a)
+	pr.sendToUnacked(a, pr.prepareOf(a))
 	pr.scheduleResend(a)
 }
 
-func (pr *proposer) sendPrepare(a *activation) {
-	b := &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have, IsRepeat: pr.isRepeat(a)}
-	pr.sendToUnacked(a, b)
+func (pr *proposer) prepareOf(a *activation) *protocol.Prepare {
+	return &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have, IsRepeat: pr.isRepeat(a)}
+}
+
+// repeatPrepare asks the replicas that have not promised yet again.
+func (pr *proposer) repeatPrepare(a *activation) {
+	p := pr.cluster.place(a.slot)
+	for _, id := range union(p.base, p.joint) {
+		if pr.mustAsk(a, id) {
+			pr.inquirePromise(a, id)
+		}
+	}
 }
 
 // sendToUnacked sends a request to the members of both replica sets that have not agreed yet.
@@ -225,10 +242,19 @@ func (pr *proposer) sendRounds() {
 }
 
 func (pr *proposer) sendRoundTo(a *activation, id string) {
-	if !a.round.commit {
+	switch {
+	case !a.round.commit:
 		pr.cluster.send(id, &protocol.Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, IsRepeat: pr.isRepeat(a)})
-		return
+	case pr.env.now > a.round.began && id != pr.env.cfg.Self:
+		// The pages may be on their way, even if new replica sets have given the round another number.
+		pr.inquireCommit(a, id)
+	default:
+		pr.sendCommit(a, id)
 	}
+}
+
+// sendCommit sends the pages of the round in flight to a replica.
+func (pr *proposer) sendCommit(a *activation, to string) {
 	r := a.round
 	if isRepeat := pr.isRepeat(a); r.accept == nil || r.accept.Op != a.op || r.accept.IsRepeat != isRepeat {
 		r.accept = &protocol.Accept{
@@ -236,25 +262,32 @@ func (pr *proposer) sendRoundTo(a *activation, id string) {
 			Full: r.full, Pages: r.pages, Removed: r.removed, IsRepeat: isRepeat,
 		}
 	}
-	pr.cluster.send(id, r.accept)
+	pr.cluster.send(to, r.accept)
 }
 
-// sendWhole sends the full state to a replica that cannot apply a delta because it lacks the
-// previous state. The state comes from this member's own copy. op is the operation that the
-// replica failed to apply.
-//
-// A replica that was paused rejects thousands of deltas at once. Only the first rejection triggers
-// a send, because that full state supersedes all deltas sent before it.
-func (pr *proposer) sendWhole(to string, k protocol.Key, op uint64) {
+// deltaRejected handles the answer of a replica that could not apply the delta of the operation op,
+// because it lacks the previous state.
+func (pr *proposer) deltaRejected(from string, k protocol.Key, op uint64) {
 	s := pr.copies.cached(k)
-	if s == nil || s.act == nil || s.act.state != active || op < s.act.wholes[to] {
+	if s == nil || s.act == nil || s.act.state != active {
 		return
 	}
-	a := s.act
+	// A replica that was paused rejects thousands of deltas at once. Only the first rejection
+	// triggers a send, because that whole state supersedes all deltas sent before it.
+	isSuperseded := op <= s.act.wholes[from]
+	// A higher number is that of a closed inquiry. Without any operation, the offers repair the replica.
+	if !isSuperseded && op <= s.act.op {
+		pr.sendWhole(s.act, from)
+	}
+}
+
+// sendWhole sends the whole state to a replica, from this member's own copy. The activation must have
+// an open operation.
+func (pr *proposer) sendWhole(a *activation, to string) {
+	s := a.slot
 	if !a.hasSlowRound() && !pr.cluster.hasSpaceFor(to, s.summary.HasState) {
 		return // it would probably ignore the state, after each write again
 	}
-	a.begin(pr.env)
 	// The answer counts as an acknowledgement of a.op, so the local copy must be exactly the state
 	// that this operation commits.
 	isBeingCommitted := a.round != nil && a.round.commit && s.stamp == a.round.stamp
@@ -264,9 +297,8 @@ func (pr *proposer) sendWhole(to string, k protocol.Key, op uint64) {
 		if a.wholes == nil {
 			a.wholes = map[string]uint64{}
 		}
-		a.wholes[to] = a.op
+		a.wholes[to] = pr.env.ops
 	}
-	a.freeWorkIfIdle(pr.env)
 }
 
 // closeIfAllAcked closes the operation if no replica needs a repair after the last round, and

@@ -44,9 +44,14 @@ func (o *owner) renewAt(s *slot) {
 // reachability. It returns nil if the activation does not exist or has just ended.
 func (o *owner) renewed(id uint64) *activation { return o.renewedIn(o.acts, id) }
 
-// activationByOp returns the activation that waits for answers to the request numbered op, or nil.
-// It first updates the activation for the current placement, which may end that wait.
-func (o *owner) activationByOp(op uint64) *activation { return o.renewedIn(o.proposer.byOp, op) }
+// activationByOp returns the activation that waits for answers to the request or inquiry numbered op,
+// or nil. It first updates the activation for the current placement, which may end that wait.
+func (o *owner) activationByOp(op uint64) *activation {
+	if a := o.renewedIn(o.proposer.byOp, op); a != nil {
+		return a
+	}
+	return o.renewedIn(o.proposer.byInquiry, op)
+}
 
 func (o *owner) renewedIn(acts map[uint64]*activation, number uint64) *activation {
 	a := acts[number]

@@ -185,12 +185,18 @@ func (r *round) listChanges(state protocol.Pages) {
 // roundAnswer handles a replica's answer to the round in flight, or a late answer to the last
 // round.
 func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
-	if b.Code == protocol.CodeNeedFull {
+	a := o.activationByOp(b.Op)
+	switch {
+	case b.Code != protocol.CodeNeedFull:
+		o.cluster.noteAnswered(from, b.Op)
+	case a != nil && b.Op != a.op: // the answer to an inquiry
+		o.proposer.resendCommit(a, from, b.Op)
+		return
+	default:
 		// Do this even for an earlier round. A slow replica of a busy key answers only those, and
 		// would never catch up.
-		o.proposer.sendWhole(from, b.Key, b.Op)
+		o.proposer.deltaRejected(from, b.Key, b.Op)
 	}
-	a := o.activationByOp(b.Op)
 	if a != nil && a.state == probing {
 		o.probed(a, from, b.Code)
 		return
@@ -293,7 +299,7 @@ func (o *owner) committed(a *activation) {
 	} else if a.missed {
 		// A replica may lack the last commit. This confirmation has replaced that operation, so
 		// its answers no longer tell which one. Offer the copy to all.
-		o.handover.startRepair(a.slot, nil)
+		o.handover.startRepairAfter(a.slot, a.op)
 	}
 	o.pump(a)
 	// If pump has ended the activation or begun another round, that takes care of the repair.

@@ -23,7 +23,7 @@ type work struct {
 	wave      uint64         // startLimiter.wave if the sweep started it, until its first commit; else 0
 	ending    string         // if not "", it ends for this reason once its work is finished
 	releasers []releaser
-	wholes    map[string]uint64 // by replica, the last operation in which it was sent the whole state
+	wholes    map[string]uint64 // by replica, the last operation number when it was last sent the whole state
 }
 
 // hasUncommitted reports whether a handler is running, or an executed message waits for a quorum.
