@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -160,8 +161,21 @@ func (c httpAPICaller) publish(records []topic.Record[string]) error {
 	return err
 }
 
-func (c httpAPICaller) read(limit int) (int, error) {
-	return countItems(c.client().ReadTopic(context.Background(), texts.Name(), "oldest", false), limit)
+// read does not decode the events. That would slow it down, so that the members' idle time would dominate.
+func (c httpAPICaller) read(limit int) (n int, _ error) {
+	body, err := c.client().Stream(context.Background(), "/v1/topics/"+texts.Name()+"/read")
+	if err != nil {
+		return 0, err
+	}
+	defer body.Close()
+	lines := bufio.NewScanner(body)
+	lines.Buffer(make([]byte, bufferBytes), bufferBytes)
+	for n < limit && lines.Scan() {
+		if bytes.HasPrefix(lines.Bytes(), []byte(`data: {"partition"`)) {
+			n++
+		}
+	}
+	return n, lines.Err()
 }
 
 func (c httpAPICaller) start(id, text string) error {

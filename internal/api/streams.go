@@ -9,10 +9,16 @@ import (
 	"strings"
 )
 
+// event is a server-sent event that a member sends. Its slices are valid until the next one.
+type event struct {
+	text      []byte
+	heartbeat []byte // is sent while no other event follows; may be empty
+}
+
 // sendEvents writes the events, and ends the stream. An error before the first event is
 // returned, and becomes an ordinary error response. A later error is sent as a final event of type
 // "problem".
-func (s *stream) sendEvents(r *http.Request, events iter.Seq2[string, error]) error {
+func (s *stream) sendEvents(r *http.Request, events iter.Seq2[event, error]) error {
 	defer s.reset()
 	l, w := s.long, s.ResponseWriter
 	exit, err := l.enterKeyWait(r)
@@ -20,21 +26,21 @@ func (s *stream) sendEvents(r *http.Request, events iter.Seq2[string, error]) er
 		return err
 	}
 	defer exit()
-	// flush clears the write deadline, but net/http still has to write the end of the response.
-	defer limitWrites(w)
+	out := &eventWriter{w: w}
+	defer out.close()
 	began := false
-	send := func(text string) bool {
+	send := func(text []byte) bool {
 		if !began {
 			setEventStreamHeaders(w)
 			began = true
 		}
-		return s.write([]byte(text), func(part []byte) bool { return flush(w, part) })
+		return s.write(text, out.write)
 	}
 	sendProblem := func(err error) {
 		text, _ := json.Marshal(problemOf(err)) // a problem can always be encoded
-		send(fmt.Sprintf("event: problem\ndata: %s\n\n", text))
+		send(fmt.Appendf(nil, "event: problem\ndata: %s\n\n", text))
 	}
-	for text, err := range events {
+	for e, err := range events {
 		if err != nil && !began {
 			return err
 		}
@@ -44,8 +50,11 @@ func (s *stream) sendEvents(r *http.Request, events iter.Seq2[string, error]) er
 		}
 		// A HEAD request must end here, or it would block the caller's next request on this
 		// connection.
-		if !send(text) || r.Method == http.MethodHead {
+		if !send(e.text) || r.Method == http.MethodHead {
 			return nil
+		}
+		if len(e.heartbeat) > 0 {
+			out.setHeartbeat(e.heartbeat)
 		}
 		select {
 		case <-l.closed:
@@ -55,7 +64,7 @@ func (s *stream) sendEvents(r *http.Request, events iter.Seq2[string, error]) er
 		}
 	}
 	// Without this event, the client would assume a lost connection, and resume the stream.
-	send("event: end\ndata:\n\n")
+	send([]byte("event: end\ndata:\n\n"))
 	return nil
 }
 

@@ -116,7 +116,7 @@ func TestWatchAllAnyBytes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for e, err := range c.WatchAll(t.Context(), "kv", "k") {
-		if text := e.event(); err != nil || !strings.Contains(text, `"key_base64":"a/8="`) {
+		if text := string(e.event().text); err != nil || !strings.Contains(text, `"key_base64":"a/8="`) {
 			t.Errorf("the event is %q, %v", text, err)
 		}
 		break

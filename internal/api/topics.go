@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
-	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -150,10 +149,6 @@ func (h *actorHandlers) unsubscribe(ctx context.Context, r *http.Request, s topi
 	return struct{}{}, t.Unsubscribe(ctx, h.node, s)
 }
 
-// heartbeatInterval is how often the HTTP stream of a topic sends its current offsets as a
-// heartbeat, so that the client can tell an idle stream from a dead one.
-const heartbeatInterval = 5 * time.Second
-
 // readTopic streams the events of a topic. The ID of each server-sent event has the offsets at which to resume.
 func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error {
 	t, err := h.topicInPath(r)
@@ -170,68 +165,33 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 		return err
 	}
 	s := h.long.newStream(w)
-	return s.sendEvents(r, func(yield func(string, error) bool) {
-		for e, err := range withHeartbeats(ctx, func(ctx context.Context) iter.Seq2[topic.Event[any], error] {
-			return t.Read(ctx, calls.Via(s), maps.Clone(at), isBackward) // the loop changes at
-		}) {
-			text := ""
-			if e != nil && err == nil {
-				at[e.Partition] = e.Offset + 1
-				if isBackward { // a backward read begins before its offset
-					at[e.Partition] = e.Offset
-				}
-				text = fmt.Sprintf("data: %s\n", h.types.eventJSON(t, e))
+	return s.sendEvents(r, func(yield func(event, error) bool) {
+		out := newTopicEncoder(at, isBackward)
+		if !yield(out.position(), context.Cause(ctx)) {
+			return
+		}
+		for e, err := range t.Read(ctx, calls.Via(s), at, isBackward) {
+			if err := cmp.Or(context.Cause(ctx), err); err != nil {
+				yield(event{}, err)
+				return
 			}
-			if !yield(fmt.Sprintf("id: %s\n%s\n", at, text), cmp.Or(context.Cause(ctx), err)) {
+			if !yield(out.encode(h.types.topicEvent(t, e)), nil) {
 				return
 			}
 		}
 	})
 }
 
-// withHeartbeats adds heartbeats to the stream of events that the given function opens. A
-// heartbeat is a nil event, yielded at the start and then every heartbeatInterval.
-func withHeartbeats[E any](ctx context.Context, read func(context.Context) iter.Seq2[E, error]) iter.Seq2[*E, error] {
-	type result struct {
-		event *E
-		err   error
-	}
-	return func(yield func(*E, error) bool) {
-		ctx, stop := context.WithCancel(ctx)
-		events, results := read(ctx), make(chan result)
-		go func() {
-			defer close(results)
-			for e, err := range events {
-				results <- result{&e, err}
-			}
-		}()
-		defer func() {
-			stop()
-			for range results { // the goroutine may be blocked in a send
-			}
-		}()
-		heartbeats := time.Tick(heartbeatInterval)
-		for next, isOpen := (result{}), true; isOpen && yield(next.event, next.err); {
-			select {
-			case next, isOpen = <-results:
-			case <-heartbeats:
-				next = result{}
-			}
-		}
-	}
-}
-
-// eventJSON encodes a topic's event as JSON. If its value cannot be converted, the error goes into
-// the event. Ending the stream instead would make the client resume at the same event forever.
-func (c *catalog) eventJSON(t anyTopic, e *topic.Event[any]) []byte {
+// topicEvent converts the value of an event to JSON. If that fails, the error goes into the event.
+// Ending the stream instead would make the client resume at the same event forever.
+func (c *catalog) topicEvent(t anyTopic, e topic.Event[any]) TopicEvent {
 	out := TopicEvent{Partition: e.Partition, Offset: e.Offset, Time: e.Time, Name: MakeName(e.Key)}
 	var err error
 	out.Value, err = t.ValueJSON(e.Value, c.itemValue)
 	if err != nil {
 		out.Error = err.Error()
 	}
-	text, _ := json.Marshal(out) // cannot fail
-	return text
+	return out
 }
 
 // ReadTopic yields the events of a topic. The argument from is the starting point: "oldest",

@@ -29,12 +29,12 @@ type Watched struct {
 const progressEvent = "progress"
 
 // event formats w as a server-sent event. Without a key, it is a progress notification.
-func (w Watched) event() string {
+func (w Watched) event() event {
 	if w.Key == "" {
-		return "event: " + progressEvent + "\ndata:\n\n"
+		return event{text: []byte("event: " + progressEvent + "\ndata:\n\n")}
 	}
 	data, _ := json.Marshal(w) // cannot fail: Value is valid JSON from itemValue
-	return fmt.Sprintf("data: %s\n\n", data)
+	return event{text: fmt.Appendf(nil, "data: %s\n\n", data)}
 }
 
 // watch streams the current state of a key.
@@ -63,7 +63,7 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 	ctx, done := h.long.untilClosed(r.Context())
 	defer done()
 	s := h.long.newStream(w)
-	return s.sendEvents(r, func(yield func(string, error) bool) {
+	return s.sendEvents(r, func(yield func(event, error) bool) {
 		for e, err := range events(ctx, s, typ) {
 			if e.Key == "" { // a progress notification
 				s.reset()
