@@ -1,6 +1,8 @@
 package server
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -31,10 +33,10 @@ func actorsListCmd(c *cli) *cobra.Command {
 	old := cmd.Flags().Bool("old", false, "only keys whose state has an earlier schema version of the type")
 	limit := cmd.Flags().Int("limit", 100, "largest number of keys; 0: all")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if *old || *limit == 0 { // the command may have to scan a million keys
+		if *old || *limit == 0 { // one slow page must not waste the scan of a million keys
 			c.defaultTimeout(cmd, bulkTimeout)
 		}
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+		return c.walk(cmd, func(ctx context.Context, cl *api.Client) error {
 			if *old {
 				// During a rollout, which keys count as old would depend on the member that is asked.
 				if err := checkRolloutEnded(ctx, cl, args[0]); err != nil {
@@ -251,9 +253,10 @@ func kvExportCmd(c *cli) *cobra.Command {
 	file := cmd.Flags().String("output", "", "output file; default: standard output")
 	c.addTimeoutFlag(cmd, bulkTimeout)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		export := func(ctx context.Context, out io.Writer) error {
+		export := func(to io.Writer) error {
+			out := bufio.NewWriter(to)
 			e, n := json.NewEncoder(out), 0
-			err := c.ask(ctx, func(ctx context.Context, cl *api.Client) error {
+			err := c.walk(cmd, func(ctx context.Context, cl *api.Client) error {
 				return cl.Each(ctx, "kv", *prefix, func(it api.Item) error {
 					var v api.Value
 					if err := json.Unmarshal(it.Value, &v); err != nil {
@@ -263,17 +266,19 @@ func kvExportCmd(c *cli) *cobra.Command {
 					return e.Encode(rows.Exported{Name: it.Name, Content: v.Content})
 				})
 			})
-			if err == nil {
-				c.say("%s", plural.Of(n, "key", "keys"))
+			if err := cmp.Or(err, out.Flush()); err != nil {
+				return err
 			}
-			return err
+			c.say("%s", plural.Of(n, "key", "keys"))
+			return nil
 		}
 		if *file == "" {
-			return export(cmd.Context(), c.stdout)
+			return export(c.stdout)
 		}
 		ctx, done := interruptible(cmd.Context()) // so that the unfinished file is removed
 		defer done()
-		return replaceFile(*file, func(f *os.File) error { return export(ctx, f) })
+		cmd.SetContext(ctx)
+		return replaceFile(*file, func(f *os.File) error { return export(f) })
 	}
 	return cmd
 }

@@ -194,6 +194,29 @@ func (c *cli) withClient(f func(ctx context.Context, cl *api.Client, args []stri
 	}
 }
 
+// walk calls f with an API client, for commands that may read all keys in pages. No default suits
+// every amount of data, so c.timeout is for each request. A --timeout that is given also limits them all.
+func (c *cli) walk(cmd *cobra.Command, f func(ctx context.Context, cl *api.Client) error) error {
+	cl, err := c.client()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	cl.IsBulk = true
+	cl.RequestTimeout = c.timeout
+	ctx, done := c.withExplicitTimeout(cmd)
+	defer done()
+	cl.SkipSilent(ctx)
+	return f(ctx, cl)
+}
+
+// withWalk is like withClient, but uses walk.
+func (c *cli) withWalk(f func(ctx context.Context, cl *api.Client, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		return c.walk(cmd, func(ctx context.Context, cl *api.Client) error { return f(ctx, cl, args) })
+	}
+}
+
 // askOne calls f with an API client for exactly one agent, for commands such as "leave" that act
 // on that agent itself. It refuses several --http-addr, because failover would act on the wrong
 // agent.

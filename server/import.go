@@ -15,7 +15,7 @@ import (
 	"chainmail/internal/rows"
 )
 
-// bulkTimeout is the default timeout of commands that may move much data.
+// bulkTimeout is the default timeout of each request of commands that may move much data; see cli.walk.
 const bulkTimeout = 10 * time.Minute
 
 // importBatchTimeout is the default timeout of each batch of an import, the same as for a restore.
@@ -66,6 +66,7 @@ func kvImportCmd(c *cli) *cobra.Command {
 			list = rows.Each(all)
 		}
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			cl.IsBulk = true
 			began := time.Now()
 			n, err := rows.Import(ctx, cl, list, c.timeout, func(n int) { c.progress("%d rows so far", n) })
 			if errors.As(err, new(rows.BadLine)) {

@@ -64,32 +64,39 @@ func indexFindCmd(c *cli) *cobra.Command {
 	backward := cmd.Flags().Bool("backward", false, "begin with the highest value")
 	count := cmd.Flags().Bool("count", false, "print only the number of hits")
 	limit := cmd.Flags().Int("limit", 100, "largest number of hits; 0: all")
-	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-		q := url.Values{"value": args[2:], "count": {fmt.Sprint(*count)}, "backward": {fmt.Sprint(*backward)}}
+	cmd.RunE = c.withWalk(func(ctx context.Context, cl *api.Client, args []string) error {
+		q := url.Values{"value": args[2:], "backward": {fmt.Sprint(*backward)}}
 		for _, name := range []string{"from", "to"} {
 			// An empty value is a valid bound, so only Changed tells whether the flag was given.
 			if f := cmd.Flags().Lookup(name); f.Changed {
 				q.Set(name, f.Value.String())
 			}
 		}
-		hits := []api.Hit{}
+		// The member could count the hits, but only within the timeout of one request.
+		hits, found := []api.Hit{}, 0
 		for {
 			q.Set("limit", "1000")
-			if *limit > 0 {
+			if *limit > 0 && !*count {
 				q.Set("limit", fmt.Sprint(*limit-len(hits)))
 			}
 			page, err := api.Find.At(args[0], args[1]).Query(q).Call(ctx, cl, nil)
-			if err != nil || *count {
-				return c.printResult(page.Count, err, func(w io.Writer) { fmt.Fprintln(w, *page.Count) })
+			if err != nil {
+				return err
 			}
-			hits = append(hits, page.Hits...)
+			found += len(page.Hits)
+			if !*count {
+				hits = append(hits, page.Hits...)
+			}
 			if page.Next == "" {
 				break
-			} else if len(hits) == *limit {
+			} else if *limit > 0 && len(hits) == *limit {
 				defer c.say("there are more hits than these %d; to see all, use --limit 0", *limit)
 				break
 			}
 			q.Set("after", page.Next)
+		}
+		if *count {
+			return c.Print(found, func(w io.Writer) { fmt.Fprintln(w, found) })
 		}
 		return c.Print(hits, func(w io.Writer) {
 			fmt.Fprintln(w, "VALUE\tKEY\tSTATE")

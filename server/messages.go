@@ -52,7 +52,7 @@ func messagesListCmd(c *cli) *cobra.Command {
 		"List the queues between keys and why they wait; for one key, also its delayed messages and reminders")
 	dead := cmd.Flags().Bool("dead", false, "list dead letters with their messages; --format json does not shorten those")
 	limit := cmd.Flags().Int("limit", 100, "stop after about this many lines; 0: all")
-	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+	cmd.RunE = c.withWalk(func(ctx context.Context, cl *api.Client, args []string) error {
 		sender := append(args, "", "")
 		all, page := []admin.Message{}, admin.MessagePage{}
 		for more := true; more; more = page.Next != "" && (*limit == 0 || len(all) < *limit) {

@@ -123,6 +123,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		return restored{}, err
 	}
 	cl.FailFast = false // from now on, wait for members that restart
+	cl.IsBulk = true
 	missing := map[string]bool{}
 	isFound := false
 	want := func(k snapshot.Key) bool {

@@ -235,6 +235,7 @@ func (s *saver) save(ctx context.Context, path string, head snapshot.Head) error
 		file = s.rescuePath(path)
 	}
 	s.client.FailFast = false // from now on, wait for members that restart
+	s.client.IsBulk = true
 	s.content = &content{File: file, Head: head, Types: []typeContent{}}
 	if err := replaceFile(file, func(f *os.File) error { return s.write(ctx, f, head) }); err != nil {
 		return err

@@ -193,7 +193,7 @@ func (c *cli) awaitRun(cmd *cobra.Command, args []string) error {
 // eachRun calls f for each run that the query selects.
 func (c *cli) eachRun(cmd *cobra.Command, q url.Values, f func(context.Context, *api.Client, api.Run) error) error {
 	c.defaultTimeout(cmd, bulkTimeout)
-	return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+	return c.walk(cmd, func(ctx context.Context, cl *api.Client) error {
 		for q.Set("limit", "1000"); ; {
 			page, err := api.ListRuns.Query(q).Call(ctx, cl, nil)
 			if err != nil {

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"slices"
@@ -20,6 +21,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/dns"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 	"chainmail/transport"
 )
@@ -36,6 +38,11 @@ type Client struct {
 	// reaching any. If FailFast is false, or once a member has responded, the request is retried
 	// until its context's deadline.
 	FailFast bool
+	// IsBulk is for commands that make many large requests, and so may cause an overload themselves.
+	// Requests are then also retried after "overloaded", and the pauses between attempts grow.
+	IsBulk bool
+	// RequestTimeout limits each request with its retries, unless it is 0.
+	RequestTimeout time.Duration
 
 	mu    sync.Mutex
 	bases []string // http://host:port; the first one is asked first
@@ -48,6 +55,7 @@ const (
 	dialTimeout  = time.Second // without the name lookup
 	maxIdleConns = 64          // maximum number of idle connections per member
 	retryDelay   = 20 * time.Millisecond
+	maxBulkDelay = time.Second // as the Retry-After of a refusal
 	// responseMargin is the time before a deadline that is kept for the response to arrive.
 	responseMargin = 250 * time.Millisecond
 )
@@ -197,6 +205,11 @@ const (
 // do sends a request with in as its JSON body, and decodes the JSON response into out. Either may
 // be nil. Route.Call describes its retries and errors.
 func (c *Client) do(ctx context.Context, method, path string, retry retryPolicy, in, out any) error {
+	if c.RequestTimeout > 0 {
+		var done context.CancelFunc
+		ctx, done = context.WithTimeout(ctx, c.RequestTimeout)
+		defer done()
+	}
 	err := c.doWithRetries(ctx, method, path, retry, in, out)
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return &contextError{err, ctx.Err()}
@@ -237,7 +250,7 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 			return err
 		}
 	}
-	tried := 0
+	tried, delay := 0, retryDelay
 	var memberErr error // last error from a member; more useful than a timeout or a connection error
 	for {
 		bases := c.Endpoints()
@@ -262,8 +275,11 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 		if err == nil {
 			return nil
 		}
-		if !mayRetry(err, retry) {
+		if !mayRetry(err, retry) && !c.waitsOut(err) {
 			return unknownIf(uncertain, err)
+		}
+		if c.waitsOut(err) && !uncertain {
+			began = time.Now() // refused attempts must not use up the time for which a repeat is recognized
 		}
 		if p := (*Problem)(nil); errors.As(err, &p) {
 			// Without an ID, only an idempotent request is retried after an unknown outcome, so its
@@ -287,12 +303,23 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 		if memberErr != nil && time.Until(deadline) < responseMargin {
 			return unknownIf(uncertain, memberErr) // too late for another attempt; its timeout would hide this error
 		}
-		select {
-		case <-time.After(retryDelay):
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, delay) {
 			return unknownIf(uncertain, err)
 		}
+		delay = c.nextDelay(delay, deadline)
 	}
+}
+
+// waitsOut reports whether err is an overload after which c retries. The request has not run.
+func (c *Client) waitsOut(err error) bool { return c.IsBulk && errors.Is(err, rpc.ErrOverloaded) }
+
+// nextDelay returns the pause between two attempts that follows the pause last.
+func (c *Client) nextDelay(last time.Duration, deadline time.Time) time.Duration {
+	if !c.IsBulk {
+		return retryDelay
+	}
+	// It is random, so that concurrent batches do not collide again. It leaves time for another attempt.
+	return max(min(last+rand.N(2*last), maxBulkDelay, time.Until(deadline)/2), retryDelay)
 }
 
 // unknownIf turns err, the error of a request's last attempt, into an unknown-outcome error if an
@@ -475,7 +502,7 @@ func sendError(method, path, base string, err error) error {
 // rpc.ErrUnavailable. The timeout of an attempt starts at the duration wait and doubles with each
 // retry, so that slow members eventually succeed. maximum limits the total time.
 func (c *Client) withGrowingTimeout(ctx context.Context, wait, maximum time.Duration, f func(ctx context.Context) error) error {
-	ctx, done := context.WithTimeout(ctx, maximum)
+	ctx, done := context.WithTimeout(ctx, min(maximum, cmp.Or(c.RequestTimeout, maximum)))
 	defer done()
 	var memberErr error // last error from a member; more useful than a timeout
 	for ; ; wait *= 2 {
@@ -486,7 +513,8 @@ func (c *Client) withGrowingTimeout(ctx context.Context, wait, maximum time.Dura
 		if errors.As(err, new(*Problem)) {
 			memberErr = err
 		}
-		if waits := errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded); !waits {
+		waits := errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) || c.waitsOut(err)
+		if !waits {
 			return err
 		}
 		if end, _ := ctx.Deadline(); time.Until(end) < responseMargin {

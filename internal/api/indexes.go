@@ -62,6 +62,9 @@ func (h *actorHandlers) find(ctx context.Context, r *http.Request, _ NoBody) (Hi
 	if counts {
 		n, err := t.Count(ctx, h.node, q)
 		page.Count = &n
+		if ctx.Err() != nil { // the error names the replicas that it has last waited for
+			return page, slowCountHints.apply(err)
+		}
 		return page, findHints.apply(err)
 	}
 	ctx, release := scan.WithPermit(ctx, &h.long.budget.Listings)
@@ -94,7 +97,10 @@ func (h *actorHandlers) find(ctx context.Context, r *http.Request, _ NoBody) (Hi
 	return page, nil
 }
 
-var findHints = hints{"unavailable": "cluster index status"}
+var (
+	findHints      = hints{"unavailable": "cluster index status"}
+	slowCountHints = hints{"unavailable": "a count reads all hits, so raise its timeout, or see: cluster index status"}
+)
 
 func readFindQuery(index *host.Index, v url.Values) (q host.FindQuery, err error) {
 	q = host.FindQuery{Index: index, To: strings.Repeat("\xff", host.MaxValueBytes), Cursor: v.Get("after")}

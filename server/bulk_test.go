@@ -1,0 +1,125 @@
+package server
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"chainmail/admin"
+	"chainmail/internal/api"
+	"chainmail/internal/test/testenv"
+)
+
+// overloadedMembers refuses the requests that carry keys, until a time.
+type overloadedMembers struct {
+	http.RoundTripper
+	until   time.Time
+	refused atomic.Int64
+}
+
+func (m *overloadedMembers) RoundTrip(r *http.Request) (*http.Response, error) {
+	hasKeys := map[string]bool{"/v1/import/kv": true, "/v1/snapshot": true, "/v1/snapshot:read": true, "/v1/actors": true,
+		"/v1/actors/kv/k/put": true}
+	if !hasKeys[r.URL.Path] || !time.Now().Before(m.until) {
+		return m.RoundTripper.RoundTrip(r)
+	}
+	m.refused.Add(1)
+	out := httptest.NewRecorder()
+	out.WriteHeader(http.StatusTooManyRequests)
+	json.NewEncoder(out).Encode(api.Problem{Code: "overloaded", Detail: "too many large requests"})
+	return out.Result(), nil
+}
+
+func TestBulkCommandsWaitOutOverload(t *testing.T) {
+	inScene(t, 1, func(t *testing.T, s *scene) {
+		s.fill(10)
+		dir := t.TempDir()
+		export, saved := filepath.Join(dir, "export"), filepath.Join(dir, "snapshot")
+		const maxAttempts = 100 // without growing pauses, there would be 1,000
+		for _, x := range []struct {
+			line     string
+			overload time.Duration
+			code     int
+			says     string
+		}{
+			{"kv export --output " + export, 20 * time.Second, exitOK, "64 keys"},
+			{"kv import " + export, 20 * time.Second, exitOK, "64 rows"},
+			{"snapshot save " + saved, 20 * time.Second, exitOK, "64"},
+			{"snapshot restore " + saved, 20 * time.Second, exitOK, "64 keys had the same state"},
+			{"snapshot restore --overwrite --yes " + saved, 20 * time.Second, exitOK, "64 keys had the same state"},
+			{"kv import --timeout 20s " + export, time.Hour, exitFailed, "too many large requests"},
+			{"kv put k v", time.Second, exitFailed, "too many large requests"},
+		} {
+			var out strings.Builder
+			m := &overloadedMembers{RoundTripper: s, until: time.Now().Add(x.overload)}
+			code := cliOver(m, &out, &out).run(t.Context(), append(strings.Fields(x.line), "--http-addr", "inside://localhost"))
+			if n := m.refused.Load(); code != x.code || !strings.Contains(out.String(), x.says) || n == 0 || n > maxAttempts {
+				t.Errorf("%s: got code %d after %d refusals, want %d and %q:\n%s", x.line, code, n, x.code, x.says, &out)
+			}
+		}
+	})
+}
+
+// slowPages is a member that takes a time for each page of any listing. Each has one item.
+type slowPages struct {
+	pages int
+	delay time.Duration
+}
+
+func (m slowPages) RoundTrip(r *http.Request) (*http.Response, error) {
+	select {
+	case <-time.After(m.delay):
+	case <-r.Context().Done():
+		return nil, r.Context().Err()
+	}
+	last, _ := strconv.Atoi(r.URL.Query().Get("after")) // 0 for the first page
+	key := strconv.Itoa(last + 1)
+	next := key
+	if last+1 == m.pages {
+		next = ""
+	}
+	out := httptest.NewRecorder()
+	json.NewEncoder(out).Encode(map[string]any{
+		"next": next, "more": next != "",
+		"items":    []api.Item{{Name: api.MakeName(key), Value: json.RawMessage(`{"value":"x"}`)}},
+		"hits":     []api.Hit{{Name: api.MakeName(key)}},
+		"runs":     []map[string]string{{"id": key}},
+		"messages": []admin.Message{{}},
+	})
+	return out.Result(), nil
+}
+
+func TestWalksHaveATimeoutForEachPage(t *testing.T) {
+	const pages = 150 // they take longer than any default timeout
+	run := func(m slowPages, line string) (code int, stdout string) {
+		var out, messages strings.Builder
+		testenv.VirtualTime(t, func(t *testing.T) {
+			args := append(strings.Fields(line), "--http-addr", "inside://m1", "--format", formatNDJSON)
+			code = cliOver(m, &out, &messages).run(t.Context(), args)
+		})
+		return code, out.String()
+	}
+	slow := slowPages{pages, 5 * time.Second}
+	if code, out := run(slow, "index find person age --count"); code != exitOK || out != fmt.Sprintln(pages) {
+		t.Errorf("count: got code %d and %q, want %d", code, out, pages)
+	}
+	for _, line := range []string{"index find person age --limit 0", "actors list kv --limit 0", "kv export",
+		"workflow list --limit 0", "messages list --limit 0"} {
+		if code, out := run(slow, line); code != exitOK || strings.Count(out, "\n") != pages {
+			t.Errorf("%s: got code %d and %d lines, want %d", line, code, strings.Count(out, "\n"), pages)
+		}
+		if code, _ := run(slow, line+" --timeout 1m"); code == exitOK {
+			t.Errorf("%s: got no error after the given --timeout", line)
+		}
+		if code, _ := run(slowPages{pages, time.Hour}, line); code == exitOK {
+			t.Errorf("%s: got no error for a member that does not answer", line)
+		}
+	}
+}
