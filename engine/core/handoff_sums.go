@@ -111,19 +111,30 @@ type bucketTable struct {
 type bucket struct {
 	sum    protocol.Sum
 	copies int32
-	prefix uint32 // the high bits of its first token
+	prefix uint16 // the high bits of its first token
+	// Its copies lie from the part lowest to the part highest, of partsPerBucket. A removal cannot narrow
+	// these bounds, because the other copies are not known.
+	lowest, highest uint8
+}
+
+// occupied returns a range that has all copies of a bucket with the given tokens.
+func (b bucket) occupied(tokens protocol.TokenRange) protocol.TokenRange {
+	width := (tokens.Last-tokens.First)/partsPerBucket + 1
+	last := tokens.First + ring.Token(b.highest)*width + (width - 1)
+	return protocol.TokenRange{First: tokens.First + ring.Token(b.lowest)*width, Last: last}
 }
 
 const (
-	groupShift  = 56
-	prefixShift = 32
+	groupShift     = 56
+	prefixShift    = 48
+	partsPerBucket = 256
 )
 
 // search returns where the bucket of token at is, or would be inserted.
-func (t *bucketTable) search(at ring.Token) (group, i int, prefix uint32) {
+func (t *bucketTable) search(at ring.Token) (group, i int, prefix uint16) {
 	first := at &^ t.mask
 	group = int(first >> groupShift)
-	prefix = uint32(first >> prefixShift)
+	prefix = uint16(first >> prefixShift)
 	buckets := t.groups[group]
 	return group, sort.Search(len(buckets), func(i int) bool { return buckets[i].prefix >= prefix }), prefix
 }
@@ -132,8 +143,11 @@ func (t *bucketTable) add(at ring.Token, change rangeSum) {
 	group, i, prefix := t.search(at)
 	buckets := t.groups[group]
 	if i == len(buckets) || buckets[i].prefix != prefix {
-		buckets = slices.Insert(buckets, i, bucket{prefix: prefix})
+		buckets = slices.Insert(buckets, i, bucket{prefix: prefix, lowest: partsPerBucket - 1})
 	}
+	part := uint8((at & t.mask) / (t.mask/partsPerBucket + 1))
+	buckets[i].lowest = min(buckets[i].lowest, part)
+	buckets[i].highest = max(buckets[i].highest, part)
 	buckets[i].sum = buckets[i].sum.Xor(change.sum)
 	buckets[i].copies += int32(change.copies)
 	if buckets[i].copies == 0 {
@@ -207,12 +221,15 @@ func (c *copies) buildSums(view *cluster) {
 	}.run(view, c)
 }
 
-// sumReader computes the sums of token ranges, once sums.isBuilt. It reads copies only where it
-// needs a part of a bucket.
+// sumReader computes the sums of token ranges, once sums.isBuilt. It reads copies only where the
+// end of a range lies between those of a bucket.
 type sumReader struct {
 	cluster *cluster
 	copies  *copies
 	budget  int // the number of copies that it may still read; see seekCost
+	// cutCost is the cost of reading all buckets that its ranges have cut. A member with other copies beside
+	// these ranges may have to.
+	cutCost int
 }
 
 // sum returns the sum of the copies in r whose types have the replica counts w. If the budget does
@@ -227,7 +244,14 @@ func (x *sumReader) sum(r protocol.TokenRange, w replicaCounts) (out rangeSum, o
 		return x.budget > 0
 	}
 	for tokens, b := range s.table(w).overlapping(r) {
+		if intersect(tokens, r) != tokens {
+			x.cutCost += seekCost + int(b.copies)
+		}
+		tokens = b.occupied(tokens)
 		part := intersect(tokens, r)
+		if part.Last < part.First {
+			continue // all its copies are beside r
+		}
 		if part == tokens {
 			out.add(b.sum, int(b.copies))
 			continue

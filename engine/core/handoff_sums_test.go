@@ -170,3 +170,19 @@ func TestSilentReplicaKeepsOrphans(t *testing.T) {
 		t.Errorf("got %d copies after b has answered, want 0", got)
 	}
 }
+
+// With few copies in each bucket, the end of a range rarely lies between two of them.
+func TestSumsOfCutBucketsRarelyNeedReads(t *testing.T) {
+	have := manyCopies(500)
+	c := withSums(Config{Self: "a", Incarnation: 1}, have, joinOfB(0))
+	mask := c.copies.sums.mask
+	reader := sumReader{cluster: c.cluster, copies: c.copies, budget: 1 << 20}
+	c.storage().reads = 0
+	for _, x := range have.Copies {
+		first := x.Key.Token() &^ mask
+		reader.sum(protocol.TokenRange{First: first, Last: first + mask/3}, c.cluster.placement.countsOf(x.Key.Type))
+	}
+	if got, limit := c.storage().reads, len(have.Copies)/20; got > limit || reader.cutCost < seekCost*len(have.Copies) {
+		t.Errorf("got %d reads for cuts with the cost %d, want at most %d and a cut for each copy", got, reader.cutCost, limit)
+	}
+}

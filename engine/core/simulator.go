@@ -25,7 +25,8 @@ func (c *Core) Snapshot() (out []protocol.StoredCopy) {
 	return out
 }
 
-// SumsMatchCopies reports whether the sums of all buckets equal those of a scan of the copies.
+// SumsMatchCopies reports whether the sums of all buckets equal those of a scan of the copies,
+// and their bounds include them.
 func (c *Core) SumsMatchCopies() bool {
 	kept := &c.copies.sums
 	if kept.placement == nil {
@@ -38,8 +39,14 @@ func (c *Core) SumsMatchCopies() bool {
 		}
 		return true
 	})
+	matches := func(kept, exact bucket) bool {
+		exact.lowest = min(exact.lowest, kept.lowest)
+		exact.highest = max(exact.highest, kept.highest)
+		return kept == exact
+	}
+	allMatch := func(kept, exact []bucket) bool { return slices.EqualFunc(kept, exact, matches) }
 	for _, t := range kept.tables {
-		if !slices.EqualFunc(t.groups[:], scanned.table(t.counts).groups[:], slices.Equal) {
+		if !slices.EqualFunc(t.groups[:], scanned.table(t.counts).groups[:], allMatch) {
 			return false
 		}
 	}
