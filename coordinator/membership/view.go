@@ -28,6 +28,7 @@ func (p *Placement) View() *view.Placement {
 			ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Address: m.Address, Types: m.Types,
 			Yields: m.Phase != Serving, Down: m.Down, Refilling: m.Refilling, GivenUp: m.GivenUp, Marked: m.Marked,
 			Leaving: m.State == Leaving || m.State == Draining || m.State == Left,
+			Drained: m.Drained && m.Down, // only then, because each change of a member makes the cores review their keys
 		})
 	}
 	for _, s := range p.Delivery.Snapshots {

@@ -95,6 +95,9 @@ func (h *handover) noteOutages(old, p *protocol.Placement) {
 		case m.ID == h.env.cfg.Self:
 			// Once this member is back, it may hold commits that it could not pass on.
 			h.resumed = !lost
+		case m.Drained:
+			// All replicas have acknowledged its copies, or are repaired when they recover. Leaving
+			// would not show that, because a member may fail before it has handed them over.
 		case lost:
 			// It can no longer repair the replicas that have missed its last commits.
 			h.lost[m.ID] = true

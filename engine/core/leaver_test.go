@@ -116,3 +116,20 @@ func TestChangedOrphanNeedsANewAcknowledgement(t *testing.T) {
 		t.Errorf("got the copy %v and offers to %q, want that it stays and is offered to abc", s.meta(), got)
 	}
 }
+
+func TestOnlyALeaverThatHasDrainedCausesNoRepair(t *testing.T) {
+	for isDrained, want := range map[bool]string{false: "bc", true: ""} {
+		s := newSolo(t, "a")
+		s.adopt(s.next(protocol.Stable, "abcd", "abcd"))
+		s.adopt(s.next(protocol.Stable, "abc", "abc"))
+		s.hold(stored(s.key, metaOfB(5, 1)))
+		s.pass(100 * ms)
+		s.editMembers("d", func(m *protocol.MemberInfo) {
+			*m = protocol.MemberInfo{ID: m.ID, Incarnation: m.Incarnation, Leaving: true, Down: true, Drained: isDrained, Marked: 9}
+		})
+		s.pass(100 * ms)
+		if got := recipients[*protocol.Compare](s); got != want {
+			t.Errorf("drained: %t; got Compares to %q, want %q", isDrained, got, want)
+		}
+	}
+}

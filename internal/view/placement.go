@@ -126,8 +126,11 @@ type Member struct {
 	Address string `json:"Address"`
 	Yields  bool   `json:"Yields"` // starting or stopping: it owns a key only if no other replica is eligible
 	// Leaving is set from state leaving on. Before left, an abort or a new change can revert it.
-	Leaving   bool   `json:"Leaving"`
-	Down      bool   `json:"Down"`
+	Leaving bool `json:"Leaving"`
+	Down    bool `json:"Down"`
+	// Drained is set for a member that is down after it has reported that its replicas have all its copies.
+	// It only saves a repair, so it is neither stored nor sent.
+	Drained   bool   `json:"-"`
 	Refilling bool   `json:"Refilling"`
 	GivenUp   bool   `json:"GivenUp"` // an operator declared its data lost, and it has not refilled since
 	Marked    uint64 `json:"Marked"`  // revision at which Incarnation, Start, Down or Refilling last changed
