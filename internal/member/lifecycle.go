@@ -56,6 +56,9 @@ const (
 	// to maxRoundInterval.
 	pollInterval     = 20 * time.Millisecond
 	maxRoundInterval = time.Second
+	// maxDrainingRounds ends the backoff of a member that hands its copies over, or it would report that
+	// up to twice as late.
+	maxDrainingRounds = 1
 )
 
 // AskVerdict asks the members of the saved placement, and those at the addresses in join, whether
@@ -102,8 +105,11 @@ func (l *lifecycle) run() {
 			l.finish(verdict)
 			return
 		}
-		if m, _ := l.Placement().Member(l.ID); m.Phase == membership.Starting && l.peers.awaitsPeers(l.Placement()) {
+		switch m, _ := l.Placement().Member(l.ID); {
+		case m.Phase == membership.Starting && l.peers.awaitsPeers(l.Placement()):
 			rounds = 0 // no placement announces the end of that wait
+		case m.State == membership.Draining && l.isSelf(m):
+			rounds = min(rounds, maxDrainingRounds) // nor that of the handover
 		}
 		select {
 		case <-w.C():
