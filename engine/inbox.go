@@ -46,9 +46,9 @@ func popShard(batch *[]item) (it item, shard int) {
 const (
 	maxQueue = 128 << 10
 	// maxQueuedPulls limits the pulls and fetches of one peer for each shard, because they take a
-	// core much longer than other messages. It is more than a peer has in flight: two pulls and
-	// one fetch for a step, and the same for a refill. The peer repeats those that are refused.
-	maxQueuedPulls = 8
+	// core much longer than other messages. It is more than a peer has in flight for a step or a
+	// refill: 8 comparisons, 8 fetches and its bulk copy. The peer repeats those that are refused.
+	maxQueuedPulls = 24
 	// Below fewItems, no sender can be refused for the number of its messages.
 	fewItems = 1 << 10
 	// Small messages may exceed a full account, so that locks are renewed and ordinary writes commit beside a

@@ -46,7 +46,8 @@
 //	sweep, compare, expedite    finds the copies that other members lack, or that are no longer needed
 //	offer, offerstream          pushes those copies
 //	sums, assignment, arcs      range digests of the local copies; the ranges and replica sets of a member
-//	request, ratelimit          requests in flight, and the limit on their bytes
+//	request, pipeline           requests in flight, and their window
+//	ratelimit                   the limit on the bytes of transfers
 //
 // The other files have the types that the roles share, and parts of the roles:
 //

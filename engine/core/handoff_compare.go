@@ -32,20 +32,28 @@ type comparisonState struct {
 	table        int        // index in sums.tables
 	from         ring.Token // the next token to compare in that table
 
-	// The batch in flight:
-	batch   []comparedRange
-	waiting map[string]*comparePart // by member that has not answered
+	batches []*compareBatch                   // in flight, oldest first
+	parts   map[string]*pipeline[comparePart] // by member, those that it has not answered
 
 	results   []comparedRange // the ranges with work for the sweep
 	skipped   []string        // members that were silent or not ready; they are not asked again
 	undecided int             // number of orphans that lack the acknowledgement of a skipped member
 }
 
+// compareBatch is the ranges of one table that one Step has summed.
+type compareBatch struct {
+	ranges  []comparedRange
+	awaited int // number of its open parts
+}
+
 // comparePart is the part of a batch that one member is asked for.
 type comparePart struct {
-	request request
+	batch   *compareBatch
 	indexes []int // of its ranges in the batch
 }
+
+// digestBytes is the size of a protocol.Digest in a message.
+const digestBytes = 32
 
 // comparedRange is a range of the copies with one pair of replica counts.
 type comparedRange struct {
@@ -63,66 +71,92 @@ func (c *rangeComparison) advance() (done bool) {
 	if !c.copies.sums.isBuilt {
 		return false
 	}
-	c.sendBatch()
-	if len(c.waiting) > 0 {
-		return false
+	c.checkParts()
+	c.finishBatches()
+	if c.mayBeginBatch() {
+		c.beginBatch()
+		c.finishBatches()
 	}
-	c.finishBatch()
-	reader := sumReader{cluster: c.cluster, copies: c.copies, budget: c.env.cfg.Sizes.PullScan}
-	for c.table < len(c.copies.sums.tables) {
-		c.beginBatch(&reader)
-		c.sendBatch()
-		if len(c.batch) > 0 || reader.budget <= c.env.cfg.Sizes.PullScan/2 {
+	return c.table == len(c.copies.sums.tables) && len(c.batches) == 0
+}
+
+// mayBeginBatch reports whether ranges are left, and all members have room for another Compare.
+func (c *rangeComparison) mayBeginBatch() bool {
+	for _, parts := range c.parts { // the order does not matter
+		if !parts.hasRoom(c.cluster) {
 			return false
 		}
 	}
-	return true
+	return c.copies.sums.isBuilt && c.table < len(c.copies.sums.tables)
+}
+
+// checkParts sends the parts again that are lost.
+func (c *rangeComparison) checkParts() {
+	for _, id := range sortedKeys(c.parts) {
+		for _, part := range c.parts[id].takeLost(c.cluster) {
+			c.sendPart(id, part)
+		}
+		if c.parts[id].hasStalled(c.cluster) {
+			c.skip(id) // a silent member must not hold up the repair of the others
+		}
+	}
 }
 
 // skip stops asking a member in this comparison. Its repair is left to the next one.
 func (c *rangeComparison) skip(id string) {
-	delete(c.waiting, id)
+	for _, part := range c.parts[id].takeAll() {
+		part.batch.awaited--
+	}
 	c.skipped = append(c.skipped, id)
 	if c.handover.mayLackCopies(id) {
 		c.handover.postponed[id] = true
 	}
 }
 
-// beginBatch makes the next ranges of one table the batch.
-func (c *rangeComparison) beginBatch(reader *sumReader) {
+// beginBatch sums the next ranges of one table, and sends the sums to their peers.
+func (c *rangeComparison) beginBatch() {
 	table := c.copies.sums.tables[c.table]
-	c.waiting = map[string]*comparePart{}
-	// The other half is for the last range, which would count as different if the budget ended in it.
-	for reader.budget > c.env.cfg.Sizes.PullScan/2 {
+	limit := c.env.cfg.Sizes.PullScan
+	reader := sumReader{cluster: c.cluster, copies: c.copies, budget: limit}
+	batch := new(compareBatch)
+	indexes := map[string][]int{}
+	// Half of the budget is for the last range, which would count as different if the budget ended in it.
+	// So it would at a peer, which may have to read each bucket that is cut.
+	for n := 0; n < limit && reader.budget > limit/2 && reader.cutCost < limit; n++ {
 		tokens, p := c.nextRange(table)
 		if p != nil {
-			c.addRange(reader, tokens, table.counts, p)
+			for _, id := range c.addRange(batch, &reader, tokens, table.counts, p) {
+				indexes[id] = append(indexes[id], len(batch.ranges)-1)
+			}
 		}
-		reader.budget--
 		c.from = tokens.Last + 1
 		if tokens.Last == lastToken {
 			c.table++
 			break
 		}
 	}
+	c.env.cost += len(batch.ranges) / lookupsPerVisit
+	c.batches = append(c.batches, batch)
+	batch.awaited = len(indexes)
+	for _, id := range sortedKeys(indexes) {
+		c.sendPart(id, comparePart{batch, indexes[id]})
+	}
 }
 
-// sendBatch sends the sums of the batch to the peers that have not answered, unless they are on their way.
-func (c *rangeComparison) sendBatch() {
-	for _, id := range sortedKeys(c.waiting) {
-		part := c.waiting[id]
-		if !c.cluster.checkForLoss(&part.request) {
-			w := c.batch[0].counts
-			b := &protocol.Compare{Seq: c.cluster.beginRequest(&part.request, id), Replicas: w.base, NextReplicas: w.next}
-			for _, i := range part.indexes {
-				b.Digests = append(b.Digests, c.batch[i].Digest)
-			}
-			c.cluster.send(id, b)
-		}
-		if !c.cluster.isAwaited(&part.request) {
-			c.skip(id) // a silent member must not hold up the repair of the others
-		}
+func (c *rangeComparison) sendPart(to string, part comparePart) {
+	if c.parts == nil {
+		c.parts = map[string]*pipeline[comparePart]{}
 	}
+	if c.parts[to] == nil {
+		c.parts[to] = new(pipeline[comparePart])
+	}
+	w := part.batch.ranges[0].counts
+	b := &protocol.Compare{Replicas: w.base, NextReplicas: w.next}
+	for _, i := range part.indexes {
+		b.Digests = append(b.Digests, part.batch.ranges[i].Digest)
+	}
+	b.Seq = c.parts[to].begin(c.cluster, to, len(b.Digests)*digestBytes, part)
+	c.cluster.send(to, b)
 }
 
 // nextRange returns the next tokens of a table that have the same peers, and the location of the
@@ -175,11 +209,13 @@ func (c *rangeComparison) peers(p *location) (ids []string) {
 	return ids
 }
 
-// addRange adds a range to the batch, unless it has no copies.
-func (c *rangeComparison) addRange(reader *sumReader, tokens protocol.TokenRange, w replicaCounts, p *location) {
+// addRange adds a range to a batch, unless it has no copies. It returns the members to ask for it.
+func (c *rangeComparison) addRange(
+	batch *compareBatch, reader *sumReader, tokens protocol.TokenRange, w replicaCounts, p *location,
+) (asked []string) {
 	own, isKnown := reader.sum(tokens, w)
 	if isKnown && own.copies == 0 {
-		return
+		return nil
 	}
 	peers := c.peers(p)
 	r := comparedRange{Digest: protocol.Digest{TokenRange: tokens, Sum: own.sum}, counts: w}
@@ -189,32 +225,27 @@ func (c *rangeComparison) addRange(reader *sumReader, tokens protocol.TokenRange
 	if !p.staysHere {
 		r.orphans = own.copies
 	}
-	for _, id := range peers {
-		if r.differs || slices.Contains(c.skipped, id) {
-			continue
-		}
-		if c.waiting[id] == nil {
-			c.waiting[id] = &comparePart{}
-		}
-		c.waiting[id].indexes = append(c.waiting[id].indexes, len(c.batch))
-	}
-	c.batch = append(c.batch, r)
+	batch.ranges = append(batch.ranges, r)
+	return slices.DeleteFunc(peers, func(id string) bool { return r.differs || slices.Contains(c.skipped, id) })
 }
 
-// compared records a member's answer to the batch in flight.
+// compared records a member's answer to its part of a batch.
 func (c *rangeComparison) compared(m *protocol.Message, b *protocol.Compared) {
-	part := c.waiting[m.From]
-	if part == nil || !part.request.accept(b.Seq) {
-		return // the answer is for an earlier batch, or a duplicate
+	parts := c.parts[m.From]
+	if parts == nil {
+		return
 	}
-	asked := part.indexes
-	if b.Code != protocol.CodeOK || len(b.Differs) != len(asked) {
+	part, ok := parts.accept(c.cluster, b.Seq)
+	if !ok {
+		return // the answer is for an earlier comparison, or a duplicate
+	}
+	part.batch.awaited--
+	if b.Code != protocol.CodeOK || len(b.Differs) != len(part.indexes) {
 		c.skip(m.From)
 		return
 	}
-	delete(c.waiting, m.From)
 	for i, differs := range b.Differs {
-		if r := &c.batch[asked[i]]; differs {
+		if r := &part.batch.ranges[part.indexes[i]]; differs {
 			r.differs = true
 		} else {
 			r.unacked--
@@ -222,11 +253,19 @@ func (c *rangeComparison) compared(m *protocol.Message, b *protocol.Compared) {
 	}
 }
 
+// finishBatches finishes the oldest batches that await no answer, so that the results are in token order.
+func (c *rangeComparison) finishBatches() {
+	for len(c.batches) > 0 && c.batches[0].awaited == 0 {
+		c.finishBatch(c.batches[0])
+		c.batches = slices.Delete(c.batches, 0, 1)
+	}
+}
+
 // finishBatch moves the ranges that differ, and the orphans that all peers have acknowledged, to
 // the results.
-func (c *rangeComparison) finishBatch() {
+func (c *rangeComparison) finishBatch(batch *compareBatch) {
 	var previous *comparedRange
-	for _, r := range c.batch {
+	for _, r := range batch.ranges {
 		switch {
 		case !r.differs && r.unacked > 0:
 			c.undecided += r.orphans
@@ -240,7 +279,6 @@ func (c *rangeComparison) finishBatch() {
 			previous = &c.results[len(c.results)-1]
 		}
 	}
-	c.batch = nil
 }
 
 // compare answers in which ranges this member's sums differ from those of another member. Like an

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 
@@ -127,7 +128,7 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp protocol.Sta
 
 // maxFetchBacklog limits how many keys may wait to be fetched before a fill stops pulling. It
 // counts full answers to a pull, of Sizes.PullEntries keys each.
-const maxFetchBacklog = 4
+const maxFetchBacklog = maxPipelined
 
 // backlogged reports whether a fill must stop pulling, because too many keys wait to have their
 // states fetched. Each of them keeps a slot in the cache.
@@ -142,14 +143,14 @@ func (r *receiver) fetchPending(f *session) {
 		return
 	}
 	for _, id := range sortedKeys(f.sources) {
-		if src := f.sources[id]; src.fetch.isOpen() && !r.cluster.checkForLoss(&src.fetch) {
+		if src := f.sources[id]; len(src.fetches.takeLost(r.cluster)) > 0 {
 			src.notBefore = r.env.now + pullRetryDelay // it is lost, so another source goes first
 		}
 	}
-	ask := map[string][]protocol.Key{}  // by source, the keys to fetch from it
+	ask := map[string][]protocol.Key{}  // by source, the keys for its next Fetch
 	lost := map[string][]protocol.Key{} // by lost source, the keys that were to be fetched from it
 	lostSources := r.lostSources()
-	for n := min(f.pendingFetches.len(), r.env.cfg.Sizes.Walk); n > 0; n-- {
+	for n := min(f.pendingFetches.len(), r.env.cfg.Sizes.Walk*lookupsPerVisit); n > 0; n-- {
 		s := f.pendingFetches.pop()
 		if !s.hasPendingFetch() { // the state has arrived, or its source was given up
 			s.want = nil
@@ -166,17 +167,19 @@ func (r *receiver) fetchPending(f *session) {
 		}
 		for from := range s.want.newest() {
 			src := f.sources[from]
-			isReady := src != nil && !src.fetch.isOpen() && r.env.now >= src.notBefore
-			if isReady && len(ask[from]) < r.env.cfg.Sizes.FetchKeys {
-				ask[from] = append(ask[from], s.id)
-				break
+			if src == nil || lost[from] != nil || r.env.now < src.notBefore || !src.fetches.hasRoom(r.cluster) {
+				continue
 			}
+			ask[from] = append(ask[from], s.id)
+			if len(ask[from]) == r.env.cfg.Sizes.FetchKeys {
+				r.sendFetch(f, src, ask[from])
+				delete(ask, from)
+			}
+			break
 		}
 	}
 	for _, id := range sortedKeys(ask) {
-		if lost[id] == nil {
-			r.sendFetch(f, f.sources[id], ask[id])
-		}
+		r.sendFetch(f, f.sources[id], ask[id])
 	}
 	// Do not wait for a lost source. It stops counting, so others must answer in its place. If one of its
 	// states was committed, a read quorum of them has it.
@@ -187,8 +190,9 @@ func (r *receiver) fetchPending(f *session) {
 
 // sendFetch asks src for the whole copies of some keys.
 func (r *receiver) sendFetch(f *session, src *sourceState, keys []protocol.Key) {
-	seq := r.cluster.beginRequest(&src.fetch, src.id)
-	src.askedKeys = keys
+	// Only the answer shows the size of the copies. Until there is one, assume that it is full.
+	limit := r.env.cfg.Sizes.PullBytes
+	seq := src.fetches.begin(r.cluster, src.id, min(cmp.Or(len(keys)*src.copyBytes, limit), limit), keys)
 	for _, k := range keys {
 		r.copies.cached(k).want.fetch = seq
 	}
@@ -199,7 +203,7 @@ func (r *receiver) sendFetch(f *session, src *sourceState, keys []protocol.Key) 
 func (r *receiver) fetching(f *session, s *slot) bool {
 	return slices.ContainsFunc(s.want.advertised, func(n advertisement) bool {
 		src := f.sources[n.from]
-		return src != nil && src.fetch.seq == s.want.fetch && r.cluster.isAwaited(&src.fetch)
+		return src != nil && src.fetches.index(s.want.fetch) >= 0 && !src.fetches.hasStalled(r.cluster)
 	})
 }
 
@@ -207,11 +211,14 @@ func (r *receiver) fetching(f *session, s *slot) bool {
 func (r *receiver) fetched(m *protocol.Message, b *protocol.Fetched) {
 	for _, f := range []*session{&r.step, &r.refill} {
 		src := f.sources[m.From]
-		if f.id != b.Session || src == nil || !src.fetch.accept(b.Seq) {
+		if f.id != b.Session || src == nil {
 			continue
 		}
-		keys := src.askedKeys
-		src.askedKeys = nil
+		keys, ok := src.fetches.accept(r.cluster, b.Seq)
+		if !ok {
+			continue
+		}
+		src.copyBytes = sizeOfCopies(b.Entries) / max(len(b.Entries), 1)
 		r.credit.charge(b.Entries)
 		if r.mergeCopies(f, m.From, b.Entries) {
 			// The source has lost any state that it has neither sent nor left for the next Fetch.
@@ -266,8 +273,7 @@ func (r *receiver) discardIfVanished(from string, keys, rest []protocol.Key) {
 func (r *receiver) lostSources() (ids []string) {
 	for _, f := range []*session{&r.step, &r.refill} {
 		for id, src := range f.sources {
-			hasStalled := src.fetch.isOpen() && !r.cluster.isAwaited(&src.fetch)
-			if hasStalled || r.cluster.isDown(id) {
+			if src.fetches.hasStalled(r.cluster) || r.cluster.isDown(id) {
 				ids = append(ids, id)
 			}
 		}

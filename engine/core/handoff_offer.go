@@ -64,6 +64,7 @@ type offer struct {
 	since  protocol.Time
 	sent   protocol.Time
 	queued map[string]copyDetail // what to send, by member whose offerStream holds it
+	sentTo []string              // members to which it is on its way
 	acked  []string              // members that hold the stamp or a newer one
 	repair bool                  // the copy is not dropped afterwards; it goes to members that may have missed it
 	to     []string              // recipients of a repair; nil: all other members of S and S'
@@ -305,61 +306,6 @@ func (h *handover) awaits(o *offer, id string) bool {
 	return !h.cluster.isDown(id) && h.cluster.hasSpaceFor(id, o.slot.summary.HasState) && !slices.Contains(o.acked, id)
 }
 
-// queueOffer queues a copy to be offered to a member, unless it is queued already.
-func (h *handover) queueOffer(to string, o *offer, detail copyDetail) {
-	if h.streams[to] == nil {
-		h.streams[to] = &offerStream{}
-	}
-	previous, isQueued := o.queued[to]
-	if previous != withPages { // a resend must not cancel the pages that the member has asked for
-		o.queued[to] = detail
-	}
-	if !isQueued {
-		h.streams[to].push(o)
-	}
-}
-
-// flush sends the next batch of offered copies to each member that has no batch in flight.
-func (h *handover) flush() {
-	if len(h.streams) == 0 {
-		return // most ticks have none
-	}
-	for _, id := range sortedKeys(h.streams) {
-		h.flushStream(id)
-	}
-}
-
-// flushStream sends a member the next batch of the copies that are queued for it.
-func (h *handover) flushStream(to string) {
-	stream := h.streams[to]
-	// Go on after a stall, or closed offers would pile up in the queue of an unreachable member.
-	if h.cluster.checkForLoss(&stream.request) && h.cluster.isAwaited(&stream.request) {
-		return // an Offer is in flight, and more would flood a busy member
-	}
-	sizes := &h.env.cfg.Sizes
-	maxBytes := min(stream.window.size(), sizes.OfferBytes)
-	var entries []protocol.SentCopy
-	bytes := 0
-	for stream.len() > 0 && len(entries) < sizes.OfferEntries && bytes < maxBytes {
-		o := stream.pop()
-		// The offer may have been closed or acknowledged while it was queued.
-		isOpen := o.slot.offer == o
-		detail, isQueued := o.queued[to]
-		if isOpen && isQueued && !slices.Contains(o.acked, to) {
-			e := h.copies.sent(o.slot, detail)
-			entries = append(entries, e)
-			bytes += e.Size()
-		}
-		delete(o.queued, to)
-	}
-	if len(entries) == 0 {
-		delete(h.streams, to)
-		return
-	}
-	stream.bytes = bytes
-	h.cluster.send(to, &protocol.Offer{Seq: h.cluster.beginRequest(&stream.request, to), Entries: entries})
-}
-
 // reoffer offers copies again to the members that have not acknowledged them, and closes the
 // offers that are obsolete.
 func (h *handover) reoffer() {
@@ -427,6 +373,7 @@ func (h *handover) abandon(s *slot) {
 // pages that the member asks for, and has the owner rewrite a key on which they conflict. It
 // ignores answers about a stamp other than the one currently offered.
 func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
+	h.acceptOffered(m.From, b)
 	for _, a := range b.Answers {
 		s := h.copies.cached(a.Key)
 		if s == nil || s.offer == nil {
@@ -469,10 +416,7 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 			h.touchOwner(s)
 		}
 	}
-	// Only the answer to the Offer in flight lets the next one go. Otherwise late answers would
-	// multiply the Offers in flight.
-	if stream := h.streams[m.From]; stream != nil && stream.request.accept(b.Seq) {
-		stream.window.adapt(stream.bytes, b.Delay)
+	if h.streams[m.From] != nil {
 		h.flushStream(m.From)
 	}
 }

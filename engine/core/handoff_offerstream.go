@@ -1,15 +1,33 @@
 package core
 
+import (
+	"slices"
+
+	"chainmail/engine/protocol"
+)
+
 // offerStream queues the copies that wait to be offered to one member, for a handover or a repair.
-// One Offer is in flight at a time. Without this backpressure, resends would fill the transfer queue
-// of a busy member and delay its pulls.
+// Without the backpressure of its pipeline, resends would fill the transfer queue of a busy member and
+// delay its pulls.
 type offerStream struct {
 	// The queues may contain closed offers, and offers that were sent from the other queue.
 	expedited, pending queue[*offer]
 
-	request request
-	bytes   int // size of the last Offer
-	window  sendWindow
+	inFlight pipeline[offerBatch]
+	window   sendWindow // of one Offer
+}
+
+// offerBatch is the content of one Offer.
+type offerBatch struct {
+	offers []*offer
+	bytes  int
+}
+
+// release lets the offers of the batch be queued for a member again, once its Offer is answered or lost.
+func (b offerBatch) release(to string) {
+	for _, o := range b.offers {
+		o.sentTo = slices.DeleteFunc(o.sentTo, func(id string) bool { return id == to })
+	}
 }
 
 func (s *offerStream) len() int { return s.expedited.len() + s.pending.len() }
@@ -27,4 +45,92 @@ func (s *offerStream) pop() *offer {
 		return s.expedited.pop()
 	}
 	return s.pending.pop()
+}
+
+// queueOffer queues a copy to be offered to a member, unless it is queued or on its way already.
+func (h *handover) queueOffer(to string, o *offer, detail copyDetail) {
+	if slices.Contains(o.sentTo, to) {
+		return // each answer could ask for the pages
+	}
+	if h.streams[to] == nil {
+		h.streams[to] = &offerStream{}
+	}
+	previous, isQueued := o.queued[to]
+	if previous != withPages { // a resend must not cancel the pages that the member has asked for
+		o.queued[to] = detail
+	}
+	if !isQueued {
+		h.streams[to].push(o)
+	}
+}
+
+// flush sends the queued copies to each member that has room for them.
+func (h *handover) flush() {
+	if len(h.streams) == 0 {
+		return // most ticks have none
+	}
+	for _, id := range sortedKeys(h.streams) {
+		h.flushStream(id)
+	}
+}
+
+// flushStream sends a member the copies that are queued for it, as far as its window allows.
+func (h *handover) flushStream(to string) {
+	stream := h.streams[to]
+	lost := stream.inFlight.takeLost(h.cluster)
+	if stream.inFlight.hasStalled(h.cluster) {
+		// Go on, or closed offers would pile up in the queue of an unreachable member.
+		lost = append(lost, stream.inFlight.takeAll()...)
+	}
+	for _, batch := range lost {
+		batch.release(to)
+		for _, o := range batch.offers {
+			if o.slot.offer == o {
+				h.sendOffer(o.slot)
+			}
+		}
+	}
+	for stream.len() > 0 && stream.inFlight.hasRoom(h.cluster) {
+		h.sendBatch(stream, to)
+	}
+	if stream.inFlight.isEmpty() {
+		delete(h.streams, to)
+	}
+}
+
+// sendBatch sends a member one Offer with the next copies of its stream, unless all of those are obsolete.
+func (h *handover) sendBatch(stream *offerStream, to string) {
+	sizes := &h.env.cfg.Sizes
+	maxBytes := min(stream.window.size(), sizes.OfferBytes)
+	var entries []protocol.SentCopy
+	var batch offerBatch
+	for stream.len() > 0 && len(entries) < sizes.OfferEntries && batch.bytes < maxBytes {
+		o := stream.pop()
+		// The offer may have been closed or acknowledged while it was queued.
+		isOpen := o.slot.offer == o
+		detail, isQueued := o.queued[to]
+		if isOpen && isQueued && !slices.Contains(o.acked, to) {
+			e := h.copies.sent(o.slot, detail)
+			entries = append(entries, e)
+			batch.offers = append(batch.offers, o)
+			batch.bytes += e.Size()
+			o.sentTo = append(o.sentTo, to)
+		}
+		delete(o.queued, to)
+	}
+	if len(entries) > 0 {
+		h.cluster.send(to, &protocol.Offer{Seq: stream.inFlight.begin(h.cluster, to, batch.bytes, batch), Entries: entries})
+	}
+}
+
+// acceptOffered closes the Offer that b answers, if that is in flight.
+func (h *handover) acceptOffered(from string, b *protocol.Offered) {
+	stream := h.streams[from]
+	if stream == nil {
+		return
+	}
+	if batch, ok := stream.inFlight.accept(h.cluster, b.Seq); ok {
+		stream.window.adapt(batch.bytes, b.Delay)
+		batch.release(from)
+	}
 }

@@ -184,42 +184,47 @@ func TestLostTransferMessagesAreRepeated(t *testing.T) {
 	}
 }
 
+// subjectsOf returns what a request of a transfer asks for, or nil for other messages.
+func subjectsOf(body protocol.Body) (subjects []any) {
+	switch b := body.(type) {
+	case *protocol.CopyRanges:
+		return []any{b.Ranges[0]}
+	case *protocol.DiffRanges:
+		return []any{b.From}
+	case *protocol.Compare:
+		return []any{b.Digests[0]}
+	case *protocol.Fetch:
+		for _, k := range b.Keys {
+			subjects = append(subjects, k)
+		}
+	case *protocol.Offer:
+		for _, e := range b.Entries {
+			subjects = append(subjects, e.Key)
+		}
+	}
+	return subjects
+}
+
 func TestSlowAnswersCauseNoRepeat(t *testing.T) {
+	const delay = 1200 * ms
 	s, run, done := transferScene()
-	awaited := map[[2]string]map[protocol.Kind]int{} // by link and kind of the request
-	requestOf := map[protocol.Kind]protocol.Kind{
-		protocol.KindRangesCopied: protocol.KindCopyRanges, protocol.KindRangesDiffed: protocol.KindDiffRanges,
-		protocol.KindFetched: protocol.KindFetch, protocol.KindCompared: protocol.KindCompare,
-		protocol.KindOffered: protocol.KindOffer,
-	}
-	count := func(from, to string, kind protocol.Kind, n int) {
-		link := [2]string{from, to}
-		if awaited[link] == nil {
-			awaited[link] = map[protocol.Kind]int{}
-		}
-		awaited[link][kind] += n
-		if awaited[link][kind] > 1 {
-			t.Fatalf("got a second request of kind %d from %s to %s at %d ms, want one at a time", kind, from, to, s.now/ms)
-		}
-	}
 	s.drop = func(m protocol.Message) bool {
 		onlyNames(m)
-		sumsDiffer(m)
-		if kind, ok := requestOf[m.Body.Kind()]; ok {
-			count(m.To, m.From, kind, -1)
-		}
-		return false
+		return sumsDiffer(m)
 	}
+	arrivals := map[[4]any]protocol.Time{} // by link, kind and subject
 	s.delay(func(m protocol.Message) protocol.Time {
 		if isAnswer(m.Body) {
 			return 0
 		}
-		for _, kind := range requestOf {
-			if kind == m.Body.Kind() {
-				count(m.From, m.To, kind, 1)
+		for _, subject := range subjectsOf(m.Body) {
+			id := [4]any{m.From, m.To, m.Body.Kind(), subject}
+			if s.now < arrivals[id] {
+				t.Fatalf("at %d ms: got a repeat of %v, which is still on its way", s.now/ms, id)
 			}
+			arrivals[id] = s.now + delay
 		}
-		return 1200 * ms
+		return delay
 	})
 	run()
 	if dropped := s.cores["d"].Stats().DroppedAnswers; !done() || dropped > 0 {
@@ -287,7 +292,7 @@ func TestFetchGoesToAnotherSourceOnlyIfItIsLostOrHasStalled(t *testing.T) {
 func TestFillEndsWithoutSilentSource(t *testing.T) {
 	s := newScene(4, func(id string) *contents { return manyCopies(map[string]int{"a": 1000, "b": 1000, "c": 1000}[id]) })
 	d := s.cores["d"].receiver
-	d.env.cfg.Sizes.FetchKeys /= 2 // so that pulls outrun fetches
+	d.env.cfg.Sizes.FetchKeys = 2 // so that pulls outrun fetches
 	silent := ""
 	s.drop = func(m protocol.Message) bool {
 		onlyNames(m)
@@ -376,19 +381,19 @@ func TestRefusedBulkCopyIsAskedForAgain(t *testing.T) {
 	}
 }
 
-// b lacks more keys than fit into one Offer.
-func TestOnlyTheAnswerToTheLastOfferLetsTheNextOneGo(t *testing.T) {
+// b lacks more keys than may be in flight.
+func TestOnlyTheAnswerToAnOpenOfferLetsTheNextOneGo(t *testing.T) {
 	s := stableSolo(t, "a")
-	for _, c := range manyCopies(2 * offerEntries).Copies {
+	for _, c := range manyCopies(2 * maxPipelined * offerEntries).Copies {
 		s.hold(c)
 		s.handover.startRepair(s.copies.slot(c.Key), []string{"b"})
 	}
 	s.pass(20 * ms)
-	seq := last[*protocol.Offer](s).Seq
+	seq := take[*protocol.Offer](s)[0].Seq
 	for _, c := range []struct {
 		seq  uint64
 		want string
-	}{{seq - 1, ""}, {seq, "b"}} {
+	}{{seq - 1, ""}, {seq, "b"}, {seq, ""}} {
 		s.hear("b", &protocol.Offered{Seq: c.seq})
 		if got := recipients[*protocol.Offer](s); got != c.want {
 			t.Errorf("after the answer to %d, with %d in flight: got Offers to %q, want %q", c.seq, seq, got, c.want)

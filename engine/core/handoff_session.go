@@ -112,11 +112,11 @@ type sourceState struct {
 	ranges    []assignedRange   // of the last CopyRanges
 	diffPull  request           // a DiffRanges
 	digests   []protocol.Digest // of the last DiffRanges
-	fetch     request
-	askedKeys []protocol.Key // keys of the last Fetch
-	notBefore protocol.Time  // the source is not asked before this time
-	emptyAt   uint64         // the placement version at which it was refilling too and had filled nothing
-	why       string         // why the pull is stalled, "" if it is not
+	fetches   pipeline[[]protocol.Key]
+	copyBytes int           // mean size of the copies in its last Fetched; 0: unknown
+	notBefore protocol.Time // the source is not asked before this time
+	emptyAt   uint64        // the placement version at which it was refilling too and had filled nothing
+	why       string        // why the pull is stalled, "" if it is not
 
 	lastError string // the last value of why that was not ""
 	failedAt  protocol.Time

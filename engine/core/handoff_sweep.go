@@ -14,7 +14,7 @@ const (
 	// lookupsPerVisit is how many lookups in memory take as long as one such visit.
 	lookupsPerVisit = 8
 	sweepEvery      = 5 * time.Second
-	offerEntries    = 32
+	offerEntries    = 64
 	offerBytes      = protocol.MaxTransferBytes
 	// maxSkippedSweeps limits the wait for the end of a switch stage, in units of Config.SweepEvery.
 	maxSkippedSweeps = 12
@@ -28,7 +28,7 @@ const (
 	// Each open offer pins its copy in the cache. The sweep of a member opens none beyond
 	// maxOffers or maxOfferedBytes. The repairs of owners may reach repairHeadroom times these
 	// limits.
-	maxOffers       = 1024
+	maxOffers       = protocol.Shards * maxPipelined * offerEntries
 	maxOfferedBytes = 16 << 20
 	repairHeadroom  = 2
 	purgeAfter      = protocol.MaxRetryAge + 3*time.Second
@@ -131,11 +131,16 @@ func (w *sweep) tickCopies() {
 	if w.swept {
 		w.repeatIfNeeded()
 	}
+	w.expediter.tick(w.handover)
+	w.handover.reoffer()
+	w.advance()
+}
+
+// advance does the next part of the comparison or of the scan, and sends the queued offers.
+func (w *sweep) advance() {
 	if !w.swept && !w.yieldsToSwitch() && !w.awaitsEndOfChange() && w.comparison.advance() {
 		w.scanCopies()
 	}
-	w.expediter.tick(w.handover)
-	w.handover.reoffer()
 	w.handover.flush()
 }
 

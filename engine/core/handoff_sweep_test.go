@@ -464,9 +464,10 @@ func TestBusyTicks(t *testing.T) {
 }
 
 // TestOffersDoNotFloodSlowMember has a member hand its copies over to a member that answers more slowly than
-// offers are resent. Resends must not fill its queue, in which pulls wait too.
+// offers are resent. Resends must not fill its queue, in which pulls wait too. After the first
+// window, it has one Offer at a time.
 func TestOffersDoNotFloodSlowMember(t *testing.T) {
-	const keys, maxQueued = 8 * offerEntries, offerEntries
+	const keys, maxQueued, firstWindowEnds = 3 * maxPipelined * offerEntries, offerEntries, 2 * maxPipelined * 700 * ms
 	s := newScene(4, func(string) *contents { return manyCopies(keys) })
 	var queue []protocol.Message
 	queued, peak := 0, 0
@@ -481,7 +482,9 @@ func TestOffersDoNotFloodSlowMember(t *testing.T) {
 		queue = append(queue, m)
 		if isOffer {
 			queued += len(o.Entries)
-			peak = max(peak, queued)
+			if s.now > firstWindowEnds {
+				peak = max(peak, queued)
+			}
 		}
 		return true
 	}
@@ -502,7 +505,7 @@ func TestOffersDoNotFloodSlowMember(t *testing.T) {
 	}
 	s.run(30_000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "",
 		map[string]int{"": 3})})
-	if left := s.cores["d"].Stats().Orphans; peak > maxQueued || left > 0 {
+	if left := s.cores["d"].Stats().Orphans; peak == 0 || peak > maxQueued || left > 0 {
 		t.Errorf("up to %d offers were queued and %d copies are left, want at most %d and 0", peak, left, maxQueued)
 	}
 }

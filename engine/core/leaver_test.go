@@ -101,8 +101,10 @@ func TestChangedOrphanNeedsANewAcknowledgement(t *testing.T) {
 	s := stableSolo(t, "d")
 	answer := func(differs bool) {
 		s.pass(100 * ms)
-		for id, part := range s.sweep.comparison.waiting {
-			s.hear(id, &protocol.Compared{Seq: part.request.seq, Differs: []bool{differs}})
+		for _, id := range s.scene.ids {
+			for _, b := range takeTo[*protocol.Compare](s, id) {
+				s.hear(id, &protocol.Compared{Seq: b.Seq, Differs: []bool{differs}})
+			}
 		}
 		s.pass(100 * ms)
 	}

@@ -166,6 +166,7 @@ const maxHist = 24
 // peer is what this shard remembers about another member.
 type peer struct {
 	lossChecks   lossChecks
+	flight       flightWindow
 	answeredOp   uint64        // the highest operation of a round that it has answered without asking for pages
 	tookCopyAt   protocol.Time // when it last acknowledged an offered copy, or asked for its pages
 	handedOverAt uint64        // the last version at which it has answered CodeHandedOver
@@ -174,7 +175,7 @@ type peer struct {
 func (c *cluster) peer(id string) *peer {
 	p := c.peers[id]
 	if p == nil {
-		p = &peer{}
+		p = &peer{flight: newFlightWindow()}
 		c.peers[id] = p
 	}
 	return p

@@ -525,7 +525,7 @@ func (c *checks) bounded(h *host, m protocol.Message) {
 		}
 		maxEntries = cmp.Or(z.FetchKeys, 64)
 	case *protocol.Offer:
-		maxEntries = cmp.Or(z.OfferEntries, 32)
+		maxEntries = cmp.Or(z.OfferEntries, 64)
 		maxBytes = cmp.Or(z.OfferBytes, 256<<10)
 	default:
 		return
