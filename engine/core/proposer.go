@@ -151,7 +151,7 @@ func (pr *proposer) startPrepare(a *activation) {
 }
 
 func (pr *proposer) prepareOf(a *activation) *protocol.Prepare {
-	return &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have, IsRepeat: pr.isRepeat(a)}
+	return &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have}
 }
 
 // repeatPrepare asks the replicas that have not promised yet again.
@@ -245,7 +245,7 @@ func (pr *proposer) sendRoundTo(a *activation, id string) {
 	switch {
 	case !a.round.commit:
 		pr.cluster.send(id, &protocol.Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, IsRepeat: pr.isRepeat(a)})
-	case pr.env.now > a.round.began && id != pr.env.cfg.Self:
+	case pr.env.now > a.round.began:
 		// The pages may be on their way, even if new replica sets have given the round another number.
 		pr.inquireCommit(a, id)
 	default:
@@ -253,13 +253,14 @@ func (pr *proposer) sendRoundTo(a *activation, id string) {
 	}
 }
 
-// sendCommit sends the pages of the round in flight to a replica.
+// sendCommit sends the pages of the round in flight to a replica. They never count as a repeat, which would
+// make a learner pull the key although the quorum may not need it.
 func (pr *proposer) sendCommit(a *activation, to string) {
 	r := a.round
-	if isRepeat := pr.isRepeat(a); r.accept == nil || r.accept.Op != a.op || r.accept.IsRepeat != isRepeat {
+	if r.accept == nil || r.accept.Op != a.op {
 		r.accept = &protocol.Accept{
 			Op: a.op, Key: a.slot.id, Stamp: r.stamp, Prev: a.committed,
-			Full: r.full, Pages: r.pages, Removed: r.removed, IsRepeat: isRepeat,
+			Full: r.full, Pages: r.pages, Removed: r.removed,
 		}
 	}
 	pr.cluster.send(to, r.accept)
