@@ -50,13 +50,13 @@ const (
 
 // operation is a call that is made again and again.
 type operation struct {
-	name, what   string
-	items        int // keys or events in one call; the results are for each
-	bytes        int // of an item
-	inFlight     int
-	prepare      func(o *operation, c *goCaller) error // may be nil
-	call         func(o *operation, c outsideCaller) error
-	lacksCommand bool // the program cluster cannot make the call
+	name, what string
+	items      int // keys or events in one call; the results are for each
+	bytes      int // of an item
+	inFlight   int
+	prepare    func(o *operation, c *goCaller) error // may be nil
+	call       func(o *operation, c outsideCaller) error
+	isAPIOnly  bool // the program cluster cannot make the call
 
 	text string       // a value of the size bytes
 	last atomic.Int64 // see newName
@@ -75,7 +75,7 @@ var operations = []*operation{
 	{name: "find/large", what: "each of 1,000 hits", items: 1000, bytes: 256, inFlight: 2, prepare: setNotes, call: findGroup},
 	{name: "publish/small", what: "one published event of 256 bytes", items: 1, bytes: 256, inFlight: 32, call: publishTexts},
 	{name: "publish/large", what: "each event of a batch of 100", items: 100, bytes: 256, inFlight: 8, call: publishTexts,
-		lacksCommand: true},
+		isAPIOnly: true},
 	{name: "read/small", what: "each event of 64 bytes that is read from a topic", items: 20_000, bytes: 64, inFlight: 2,
 		prepare: fillTopic, call: readTexts},
 	{name: "read/large", what: "each event of 16 KiB", items: 400, bytes: 16 << 10, inFlight: 2,
@@ -94,7 +94,7 @@ var operations = []*operation{
 
 // manyPuts has the load of the rows beside etcd.
 var manyPuts = &operation{name: "put/many", items: 1, bytes: valueSize, inFlight: 256, prepare: putAll, call: putOne,
-	lacksCommand: true}
+	isAPIOnly: true}
 
 // keys returns how many keys the operation chooses from. They take at most 16 MiB, unless one call needs more.
 func (o *operation) keys() int { return max(min(outsideKeys, 16<<20/o.bytes), o.items) }
@@ -215,7 +215,7 @@ func partOutside(name, dir string, seconds int) (values, error) {
 		}
 	}
 	callers := []outsideCaller{inGo, newHTTPAPICaller(a)}
-	if !o.lacksCommand {
+	if !o.isAPIOnly {
 		callers = append(callers, commandCaller{a})
 	}
 	v := values{}
@@ -266,7 +266,7 @@ func outsideRows() (rows []row) {
 		r := row{name: "outside/" + o.name + "/http", what: "processor time of all members for " + o.what + ", over HTTP",
 			unit: "µs", less: true, ours: source{part, "http"}, beside: "Go client", theirs: source{part, "go"}, target: 0.5, slow: slow}
 		rows = append(rows, r)
-		if !o.lacksCommand {
+		if !o.isAPIOnly {
 			r.name = "outside/" + o.name + "/command"
 			r.what = "the same through the command"
 			r.ours.value = "command"
