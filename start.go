@@ -340,6 +340,7 @@ func (n *parts) openEngine(start store.Start) (err error) {
 			f(Span{s.Name, s.Member, s.Key.Type, s.Key.Name, calls.ParseMetadata(s.Metadata), began, ended})
 		}
 	}
+	ec.Ingested = n.self.NoteIngested
 	n.engine, err = engine.Start(ec)
 	return err
 }
@@ -389,4 +390,22 @@ func (s watchedStore) Begin(ctx context.Context, puts []protocol.Put, placement 
 		return err
 	})
 	return func() error { return s.n.watch.Write("sync", member.CopiesWrite, finish) }, err
+}
+
+func (s watchedStore) Spool(ctx context.Context, shard int, puts []protocol.Put, yield func()) (protocol.SpoolSize, error) {
+	s.n.self.NoteSpooled(shard, puts)
+	defer s.n.watch.Begin(member.CopiesWrite)()
+	return s.Store.Spool(ctx, shard, puts, yield)
+}
+
+func (s watchedStore) Seal(ctx context.Context, shard int, yield func()) (hasTables bool, err error) {
+	defer s.n.watch.Begin(member.CopiesWrite)()
+	return s.Store.Seal(ctx, shard, yield)
+}
+
+func (s watchedStore) Ingest(ctx context.Context, shards []int) error {
+	if s.n.cfg.Store == StoreMemory {
+		return s.Store.Ingest(ctx, shards)
+	}
+	return s.n.watch.Write("copies", member.CopiesWrite, func() error { return s.Store.Ingest(ctx, shards) })
 }

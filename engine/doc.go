@@ -18,6 +18,7 @@
 //	transfers.go, throttle.go         the share of their time that the handoff gets
 //	outbox.go, reporter.go            messages to other members, and reports to Raft
 //	committer.go, loader.go           writes to the store, and reads from it
+//	spooler.go                        the writes of bulk copies, which bypass the committer
 //	assignments.go                    the rings of a placement, computed once for all cores
 //
 // Each core belongs to a worker. Only the goroutine that holds worker.lock steps the cores of a

@@ -27,6 +27,7 @@ type Store interface {
 	// may be slow, but must return when ctx is done. Begin must not retain the puts slice. The engine may
 	// begin the next write before it calls finish, but finishes the writes in order.
 	Begin(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) (finish func() error, err error)
+	Spools
 }
 
 // Runner runs the handlers of actors. Several workers may call it at the same time, for different
@@ -83,6 +84,8 @@ type Config struct {
 	Wall    WallClock // nil: Clock
 	// Committed, unless it is nil, is called for each protocol.Committed, by several workers at once. It must not block.
 	Committed func(*protocol.Committed)
+	// Ingested, unless it is nil, is called when Do sees the copies of a shard's spool. It must not block.
+	Ingested func(shard int)
 	// Span is called for each core.Span, if Core.Spans is set. It must not block.
 	Span func(s *core.Span, began, ended time.Time)
 }
@@ -110,6 +113,7 @@ var (
 //	watch      Start             Close     Close
 //	committers Start             Close     Close
 //	loaders    Start (Durable)   Close     Close
+//	spooler    Start             Close     Close
 //	reporter   Start             Close     Close
 type Engine struct {
 	cfg   Config
@@ -127,6 +131,7 @@ type Engine struct {
 	served      atomic.Uint64 // number of batches that contained foreground work, see noteForeground
 	commits     committer
 	loads       loader
+	spools      spooler
 	reports     reporter
 
 	failOnce sync.Once
@@ -176,6 +181,7 @@ func Start(cfg Config) (*Engine, error) {
 	}
 	e.commits.init(e)
 	e.loads.start(e)
+	e.spools.start(e)
 	e.reports.e, e.reports.wake = e, make(chan struct{}, 1)
 	for _, w := range e.workers {
 		cfg.Watch.Loop("the engine's loop", w.rounds.Load)
@@ -450,6 +456,10 @@ func (w *worker) carryOut(x core.Effect) {
 		}
 	case *core.Load:
 		w.loads.add(x.Key)
+	case *core.Spool, *core.Ingest:
+		w.spools.jobs <- x
+	case *core.Resume:
+		w.continueTransfer(x)
 	case *core.Span:
 		w.cfg.Span(x, w.start.Add(time.Duration(x.Began)), w.start.Add(time.Duration(x.Ended)))
 	case *core.Note:

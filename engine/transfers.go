@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"math/bits"
 	"time"
 
 	"chainmail/engine/core"
@@ -58,6 +59,14 @@ func isTransfer(b protocol.Body) bool {
 		return true
 	}
 	return false
+}
+
+// continueTransfer queues an input with which a core continues a transfer.
+func (e *Engine) continueTransfer(in core.Input) {
+	shards := core.ShardsOf(in, protocol.Shards)
+	w := e.workers[bits.TrailingZeros64(shards)%len(e.workers)]
+	w.transfers.put(item{in: in, shards: shards})
+	w.in.wakeLoop()
 }
 
 // noteForeground tells all workers if batch contains foreground work, because they compete for the

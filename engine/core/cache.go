@@ -162,11 +162,6 @@ func (c *cache) mayLoad() bool {
 // evictTransient removes the slots that only background work has used, unless they are pinned by
 // work in progress or by an unwritten change.
 func (c *cache) evictTransient() {
-	// This is a heuristic: equal counts suggest that a bulk batch pins all these slots. Visiting them
-	// in each tick would take a tenth of a joiner's time. A wrong guess only delays their eviction.
-	if len(c.transient) == len(c.env.batch.puts) {
-		return
-	}
 	c.transient = slices.DeleteFunc(c.transient, func(s *slot) bool { return s.lru != nil || c.evict(s) })
 }
 

@@ -22,6 +22,7 @@ type copies struct {
 	storage protocol.Storage
 	cache   cache
 	sums    sums
+	spool   spool
 
 	floor     protocol.Epoch // lower bound of every key's promise
 	collected protocol.Epoch // implicit promise of every key without a copy here; see tombstones.go
@@ -40,6 +41,7 @@ type change struct {
 
 func newCopies(e *env, storage protocol.Storage, saved protocol.Uptime) *copies {
 	c := &copies{env: e, storage: storage, cache: cache{env: e, slots: map[protocol.Key]*slot{}}, origin: e.now - protocol.Time(saved)}
+	c.spool.env = e
 	c.assumeFloor(c.readMark(floorMark))
 	c.assumeCollected(c.readMark(collectedMark))
 	return c
@@ -73,7 +75,13 @@ func (c *copies) noteWritten() {
 	}
 }
 
+// isReserved reports whether the Core must neither read nor write a slot's copy; see spool.
+func (c *copies) isReserved(s *slot) bool { return c.spool.reserves(s.token, s.id.Type) }
+
 func (c *copies) read(k protocol.Key) protocol.StoredCopy {
+	if c.spool.reservesKey(k) {
+		return protocol.StoredCopy{Key: k}
+	}
 	stored, err := c.storage.Get(k)
 	c.env.checkRead(k, err)
 	return stored
@@ -117,8 +125,7 @@ func (c *copies) peek(k protocol.Key) *slot {
 
 func (c *copies) load(s *slot) {
 	if !s.loaded {
-		stored, err := c.storage.Get(s.id)
-		c.fill(s, stored, err)
+		c.fill(s, c.read(s.id), nil)
 		c.env.cost += seekCost + costOfBytes(s.summary.Bytes)
 	}
 }
@@ -139,6 +146,9 @@ func (c *copies) fill(s *slot, stored protocol.StoredCopy, err error) {
 	c.env.checkRead(s.id, err)
 	s.set(stored)
 	c.cache.reweigh(s)
+	if c.isReserved(s) {
+		c.spool.missed = append(c.spool.missed, s.id)
+	}
 }
 
 func (s *slot) set(stored protocol.StoredCopy) {

@@ -121,6 +121,15 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 		c.owner.executed(in)
 	case *Loaded:
 		c.loaded(in)
+	case *Resume:
+		c.env.isResuming = false
+		c.receiver.tick()
+		c.source.answerWaiting()
+	case *Spooled:
+		c.copies.spool.written(in)
+		c.receiver.tick()
+	case *Ingested:
+		c.ingested()
 	case *PlacementChanged:
 		c.adopt(in.Placement)
 	case *PeerLost:

@@ -40,7 +40,8 @@
 // handoff_*.go move copies between members. Begin with pull, and then read sweep:
 //
 //	pull, session, filled       which ranges a member needs, and when it has them
-//	bulk, bulkbatch             the first copy of a range, from any one replica
+//	bulk, bulksource            the first copy of a range, from any one replica
+//	bulkstore, spool            how that is stored, past the cache
 //	digests, fetch, source      the comparison with a read quorum, and what has changed since
 //	single                      pulls a key for which a call waits
 //	sweep, compare, expedite    finds the copies that other members lack, or that are no longer needed

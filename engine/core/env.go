@@ -20,9 +20,9 @@ type env struct {
 	out        []Effect
 	given      int      // number of effects at the start of out that belong to earlier steps
 	saves      *Persist // collects this step's records; nil: the next record starts a new Persist
-	batch      bulkBatch
-	ops        uint64 // last operation number; also the source of activation and request IDs
-	number     uint64 // last epoch number
+	isResuming bool     // a Resume is unanswered
+	ops        uint64   // last operation number; also the source of activation and request IDs
+	number     uint64   // last epoch number
 	timers     wheel
 	wallOffset protocol.Time // Tick.Wall minus the time of the last tick
 	fatal      Effect        // a Corrupt or a ReadFailed; once it is set, the Core ignores all input
@@ -77,7 +77,7 @@ type Config struct {
 // messages are split often.
 type Sizes struct {
 	PullBytes, PullEntries, PullScan int
-	BulkBatchBytes                   int
+	SpoolBytes                       int
 	FetchKeys                        int
 	OfferEntries, OfferBytes         int
 	BatchMessages, BatchBytes        int
@@ -90,7 +90,7 @@ func (z Sizes) withDefaults() Sizes {
 	z.PullBytes = cmp.Or(z.PullBytes, pullBytes)
 	z.PullEntries = cmp.Or(z.PullEntries, pullEntries)
 	z.PullScan = cmp.Or(z.PullScan, pullScan)
-	z.BulkBatchBytes = cmp.Or(z.BulkBatchBytes, maxBulkBatchBytes)
+	z.SpoolBytes = cmp.Or(z.SpoolBytes, maxSpoolBytes)
 	z.FetchKeys = cmp.Or(z.FetchKeys, fetchKeys)
 	z.OfferEntries = cmp.Or(z.OfferEntries, offerEntries)
 	z.OfferBytes = cmp.Or(z.OfferBytes, offerBytes)
@@ -127,11 +127,14 @@ func (e *env) configOf(typ string) *protocol.TypeConfig {
 	return &e.lastConfig
 }
 
-func (e *env) emit(x Effect) {
-	if len(e.batch.puts) > 0 && mustFollowWrites(x) {
-		e.interruptBulkBatch()
+func (e *env) emit(x Effect) { e.out = append(e.out, x) }
+
+// resume asks for another Step, in which a transfer goes on.
+func (e *env) resume() {
+	if !e.isResuming {
+		e.isResuming = true
+		e.emit(&Resume{Shard: e.shard})
 	}
-	e.out = append(e.out, x)
 }
 
 func (e *env) note(what string, k protocol.Key, peer, text string) {
@@ -154,13 +157,6 @@ func (e *env) checkRead(k protocol.Key, err error) {
 // put asks for a record to be written to the store. It adds the record to the Persist effect of
 // the current Step, and emits one if none is open.
 func (e *env) put(x protocol.Put) {
-	if e.batch.isOpen {
-		e.batch.add(x)
-		return
-	}
-	if len(e.batch.puts) > 0 {
-		e.interruptBulkBatch() // or an older copy in it would overwrite this one
-	}
 	if e.saves == nil {
 		e.saves = new(Persist)
 		e.emit(e.saves)

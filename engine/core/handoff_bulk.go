@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 
 	"chainmail/engine/protocol"
@@ -14,13 +15,16 @@ import (
 // A member also copies the ranges that it gains in later steps (early copies). So all members copy in
 // parallel from the start, although the steps run one after the other.
 //
-// A member that counts in no quorum yet copies the ranges of all steps in one pass in token order,
-// and writes them in large batches (see bulkBatch). Any other member writes each answer at once, and
-// makes early copies when the active step needs nothing else.
+// The ranges of all steps are copied in one pass in token order, in rounds. A round asks each source for
+// its part of the next ranges, and is limited by bytes. The copies of one round are stored during the next:
+//
+//	source.readCopies ──RangesCopied──► reorderBuffer ──Spool──► tables ──Ingest──► store
 
 const (
-	// maxBulkRanges is the maximum number of ranges in a pull. Each one costs the source a seek.
-	maxBulkRanges = 64
+	// maxBulkRanges is the maximum number of ranges in a round.
+	maxBulkRanges = 512
+	// maxRoundSeconds limits a round to this much of the transfer rate, so that a low rate has no bursts.
+	maxRoundSeconds = 0.25
 	// slowDiscardDivisor makes discardLeftovers this much slower while the member is throttled.
 	slowDiscardDivisor = 16
 )
@@ -28,17 +32,27 @@ const (
 // bulkCopy tracks a bulk copy: which ranges are still missing, and how much to ask for next. All
 // lists are sorted like Assignment.ranges.
 type bulkCopy struct {
-	change    uint64          // Placement.ChangeBegan
-	planned   *Assignment     // when the session began
-	missing   []assignedRange // not copied yet
-	window    sendWindow      // of the next answer
-	maxRanges int             // of the next pull: twice as many as the last answer has reached
-	progress  bulkProgress
+	change   uint64          // Placement.ChangeBegan
+	planned  *Assignment     // when the session began
+	missing  []assignedRange // not copied yet
+	progress bulkProgress
+
+	window   sendWindow // of the next round
+	round    bulkRound
+	received reorderBuffer
+	// isStoring is true while the store may lack received copies that the phase copying needs.
+	isStoring bool
 
 	// leftovers are the ranges in which this member may still have copies from before the change.
 	// Nothing is pulled until discardLeftovers has dropped them. It resumes at discarded.
 	leftovers []assignedRange
 	discarded protocol.Position
+}
+
+// bulkRound describes the answers of the latest round.
+type bulkRound struct {
+	bytes, ranges int
+	delay         protocol.Time // the highest Message.Delay
 }
 
 // bulkProgress counts the ranges, keys and bytes that a bulk copy has received, for progress
@@ -60,7 +74,6 @@ func (r *receiver) planBulkCopy(wanted []assignedRange, previous bulkCopy) bulkC
 		missing:   wanted,
 		leftovers: slices.Clone(wanted),
 		window:    previous.window,
-		maxRanges: maxBulkRanges,
 		progress:  bulkProgress{began: r.env.now},
 	}
 	if len(wanted) > 0 && b.continues(&previous) {
@@ -71,7 +84,10 @@ func (r *receiver) planBulkCopy(wanted []assignedRange, previous bulkCopy) bulkC
 		if len(previous.missing) > 0 {
 			b.progress = previous.progress
 		}
+		b.received = previous.received
 	}
+	isPending := !b.received.isEmpty() || !r.copies.spool.isEmpty()
+	b.isStoring = isPending && slices.ContainsFunc(wanted, isActive)
 	return b
 }
 
@@ -100,6 +116,9 @@ func (b *bulkCopy) fraction() float64 {
 func (r *receiver) discardLeftovers(b *bulkCopy) bool {
 	if len(b.leftovers) == 0 {
 		return true
+	}
+	if !r.copies.spool.isEmpty() {
+		return false // the spool may have leftovers too, which the scan would not see
 	}
 	budget := r.env.cfg.Sizes.Walk
 	if r.throttled { // leave the store to compactions
@@ -133,63 +152,188 @@ func (c *cluster) isCopying(b *bulkCopy, p phase) bool {
 	return false
 }
 
-// writesInBulk reports whether the bulk copy of f collects its writes in large batches. A member that
-// counts in quorums does not: calls would wait behind each batch, and their writes between the
-// copied keys would make the store rewrite it anyway.
-func (r *receiver) writesInBulk(f *session) bool {
-	v := r.cluster.placement
-	self := r.env.cfg.Self
-	counts := v.base.Has(self) || v.Stage == protocol.Switch && v.holdsNext(self)
-	return r.env.cfg.Durable && (f.mode == protocol.PullRefill || !counts)
+func isActive(x assignedRange) bool { return x.phase() == copying }
+
+// copyInBulk stores what the bulk copy of f has received, and begins its next round if it may.
+func (r *receiver) copyInBulk(f *session) {
+	b := &f.bulk
+	isInRound := r.awaitsRound(f)
+	next := r.nextRanges(f, 1)
+	if len(next) == 0 {
+		r.flushCopies(f)
+		return
+	}
+	if !isInRound {
+		b.received.release(&next[0])
+	}
+	r.storeCopies(f)
+	// Early copies leave the rate to the comparison. Without sums, no copy could go into the spool.
+	if !isInRound && r.phaseOf(f) != comparing && r.copies.sums.isBuilt && r.mayPull() {
+		r.beginRound(f)
+	}
 }
 
-// isBatchGrowing reports whether the bulk copy of f is going to add to the current batch.
-func (r *receiver) isBatchGrowing(f *session) bool {
-	if !f.on || !r.writesInBulk(f) {
-		return false
+// flushCopies stores all that the bulk copy of f has received, without waiting for more.
+func (r *receiver) flushCopies(f *session) {
+	b := &f.bulk
+	b.received.release(nil)
+	r.storeCopies(f)
+	if !b.received.isEmpty() {
+		return
 	}
+	if b.isStoring || r.spoolingFill() == f {
+		r.copies.spool.seal()
+	}
+	b.isStoring = b.isStoring && !r.copies.spool.isEmpty()
+}
+
+// awaitsRound reports whether an answer of the current round is still worth waiting for. It gives the
+// others up, so that the next round asks other sources.
+func (r *receiver) awaitsRound(f *session) (isAwaited bool) {
+	for _, id := range sortedKeys(f.sources) {
+		src := f.sources[id]
+		wasOpen := src.bulkPull.isOpen()
+		r.cluster.checkForLoss(&src.bulkPull)
+		switch {
+		case r.cluster.isAwaited(&src.bulkPull):
+			isAwaited = true
+		case wasOpen:
+			src.bulkPull = request{}
+			src.fail("no answer", r.env.now)
+		case r.cluster.isDown(id):
+			src.fail(whyDown, r.env.now)
+		case src.why == whyDown:
+			src.why = ""
+		}
+	}
+	return isAwaited
+}
+
+// nextRanges returns the next missing ranges that a source may send, up to a limit. It returns none if the
+// received copies should not wait for further ones.
+func (r *receiver) nextRanges(f *session, limit int) (ranges []assignedRange) {
 	p := r.phaseOf(f)
-	return (p == copying || p == copyingEarly) && !r.isPaused(f, p)
-}
-
-// copiesInOrder reports whether the bulk copy of f must leave no gaps, so that its batches do not
-// overlap. That takes more round trips, so it is left out if all copies will fit into one batch.
-func (r *receiver) copiesInOrder(f *session) bool {
-	if !r.writesInBulk(f) {
-		return false
+	onlyAwaitsStore := p == copying && !r.cluster.isCopying(&f.bulk, copying)
+	if onlyAwaitsStore || r.isPaused(f, p) {
+		return nil
 	}
-	// The copies take about twice their size in a batch. Before the first answer their size is
-	// unknown: the bytes and the fraction are 0, so the bulk copy starts in order.
-	return float64(2*f.bulk.progress.bytes) >= f.bulk.fraction()*float64(r.env.bulkBatchBytes())
-}
-
-// nextRanges returns the next missing ranges that a source holds, for one pull of the bulk copy.
-func (r *receiver) nextRanges(f *session, source string, p phase) (ranges []assignedRange) {
-	inOrder := r.copiesInOrder(f)
-	for i := 0; i < len(f.bulk.missing) && len(ranges) < f.bulk.maxRanges; i++ {
-		x := &f.bulk.missing[i]
-		if !inOrder && x.phase() != p {
+	for _, x := range f.bulk.missing {
+		// Calls may wait for the switch stage, so its ranges go ahead of the early ones.
+		isWanted := isActive(x) && !f.done || !isActive(x) && (p != copying || f.mode == protocol.PullCopy)
+		if !isWanted || !slices.ContainsFunc(x.from, r.cluster.mayAnswer) {
 			continue
-		}
-		if !slices.Contains(x.from, source) {
-			if inOrder && slices.ContainsFunc(x.from, r.cluster.mayAnswer) {
-				break // another source must send this range first
-			}
-			continue
-		}
-		isAsked := func(id string) bool {
-			src := f.sources[id]
-			return src != nil && r.cluster.isAwaited(&src.bulkPull) && hasToken(src.ranges, x.counts, x.First)
-		}
-		if slices.ContainsFunc(x.from, isAsked) {
-			continue // a pull in flight asks another replica for it
 		}
 		if len(ranges) > 0 && x.counts != ranges[0].counts {
 			break // a pull names only one pair of replica counts
 		}
-		ranges = append(ranges, *x)
+		ranges = append(ranges, x)
+		if len(ranges) == limit {
+			break
+		}
 	}
 	return ranges
+}
+
+// beginRound asks for the next bytes of the missing ranges, unless too many wait to be stored.
+func (r *receiver) beginRound(f *session) {
+	b := &f.bulk
+	if len(b.received.ready) > 0 && b.received.bytes > r.roundWindow(b) {
+		return // this is the backpressure of the store
+	}
+	limit := maxBulkRanges
+	if b.round != (bulkRound{}) {
+		b.window.adapt(b.round.bytes, b.round.delay)
+		limit = min(8*(b.round.ranges+1), limit) // more than the window can have grown
+		b.round = bulkRound{}
+	}
+	window := r.roundWindow(b)
+	ranges := r.nextRanges(f, limit)
+	ranks := r.rankSources(f)
+	parts := map[string][]assignedRange{}
+	first := ""
+	for _, x := range ranges {
+		// The best source gets all that it holds, because neighbouring ranges share blocks on its disk.
+		id := slices.MinFunc(x.from, func(a, b string) int { return ranks[b] - ranks[a] })
+		first = cmp.Or(first, id)
+		parts[id] = append(parts[id], x)
+	}
+	if r.env.now < f.sources[first].notBefore {
+		return
+	}
+	for _, id := range sortedKeys(parts) {
+		// If the buffer is full, the other sources are ahead of the first.
+		if src := f.sources[id]; id == first || b.received.bytes <= window && r.env.now >= src.notBefore {
+			r.askForCopies(f, src, parts[id], int(float64(window)*sizeOf(parts[id])/sizeOf(ranges))+1)
+		}
+	}
+}
+
+// roundWindow returns how many bytes the next round may ask for.
+func (r *receiver) roundWindow(b *bulkCopy) int {
+	// The queue of transfers gives one sender half of its account, and drops what exceeds that.
+	bytes := min(b.window.size(), r.env.cfg.Sizes.maxBulkAnswerBytes(), r.env.perShard(r.env.total.Transfers.Limit()/2))
+	if rate := r.rateLimit(); rate > 0 {
+		bytes = min(bytes, r.env.perShard(int(float64(rate)*maxRoundSeconds)))
+	}
+	return bytes
+}
+
+// rankSources gives the sources that may answer a positive number, which is highest for the best one. Those
+// whose last pull has failed come last. Otherwise each shard and member begins with another one.
+func (r *receiver) rankSources(f *session) map[string]int {
+	ids := slices.DeleteFunc(sortedKeys(f.sources), func(id string) bool { return !r.cluster.mayAnswer(id) })
+	start := (int(hashText(0, r.env.cfg.Self)>>40) + r.env.shard) % len(ids)
+	ids = slices.Concat(ids[start:], ids[:start])
+	lastFailure := func(id string) protocol.Time {
+		switch src := f.sources[id]; {
+		case src.why != "":
+			return src.failedAt + 2
+		case !r.cluster.isReady(id):
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(ids, func(a, b string) int { return cmp.Compare(lastFailure(a), lastFailure(b)) })
+	ranks := map[string]int{}
+	for i, id := range ids {
+		ranks[id] = len(ids) - i
+	}
+	return ranks
+}
+
+// askForCopies asks a source for about maxBytes of some ranges.
+func (r *receiver) askForCopies(f *session, src *sourceState, ranges []assignedRange, maxBytes int) {
+	src.ranges = ranges
+	pull := &protocol.CopyRanges{
+		PullID:   protocol.PullID{Session: f.id, Mode: f.mode, Seq: r.cluster.beginRequest(&src.bulkPull, src.id)},
+		Replicas: ranges[0].counts.base, NextReplicas: ranges[0].counts.next, MaxBytes: maxBytes,
+	}
+	if f.mode == protocol.PullSwitch {
+		pull.Mode = protocol.PullCopy // the mode of a change's bulk copy, in either stage
+	}
+	for _, x := range ranges {
+		if last := len(pull.Ranges) - 1; last >= 0 && pull.Ranges[last].Last+1 == x.First {
+			pull.Ranges[last].Last = x.Last // each range costs the source a seek
+		} else {
+			pull.Ranges = append(pull.Ranges, x.TokenRange)
+		}
+	}
+	r.cluster.send(src.id, pull)
+}
+
+// rangesCopied handles an answer of the bulk copy. That may be stale or incomplete, so the source does
+// not count as having answered.
+func (r *receiver) rangesCopied(m *protocol.Message, b *protocol.RangesCopied) {
+	id := b.PullID
+	if id.Mode == protocol.PullCopy {
+		id.Session = r.step.id // it may have been asked for in an earlier step; see inheritBulkPulls
+	}
+	f, src := r.acceptAnswer(m.From, id, copying)
+	if f == nil || !r.checkAnswer(src, b.Code, b.Entries) {
+		return
+	}
+	f.bulk.copied(src.ranges, b, m.Delay)
+	r.tick()
 }
 
 // hasToken reports whether one of the sorted ranges has the token t and the replica counts w.
@@ -198,8 +342,7 @@ func hasToken(ranges []assignedRange, w replicaCounts, t ring.Token) bool {
 	return isFound
 }
 
-// copied marks the part of the asked ranges that an answer covers as copied, and adapts the size of the
-// next one to its delay in transit.
+// copied buffers the copies of an answer, and marks the part of the asked ranges that it covers as copied.
 func (b *bulkCopy) copied(asked []assignedRange, answer *protocol.RangesCopied, delay protocol.Time) {
 	size := sizeOf(b.missing)
 	last := answer.Next - 1
@@ -212,8 +355,11 @@ func (b *bulkCopy) copied(asked []assignedRange, answer *protocol.RangesCopied, 
 	}
 	b.missing = subtract(b.missing, covered)
 	b.progress.done += size - sizeOf(b.missing)
-	b.maxRanges = min(2*max(len(covered), 1), maxBulkRanges)
-	b.window.adapt(sizeOfCopies(answer.Entries), delay)
+	b.isStoring = b.isStoring || slices.ContainsFunc(covered, isActive)
+	b.received.add(answer.Entries, asked[0].counts)
+	b.round.bytes += sizeOfCopies(answer.Entries)
+	b.round.ranges += len(covered)
+	b.round.delay = max(b.round.delay, delay)
 }
 
 func sizeOfCopies(entries []protocol.SentCopy) (bytes int) {
@@ -221,8 +367,4 @@ func sizeOfCopies(entries []protocol.SentCopy) (bytes int) {
 		bytes += entries[i].Size()
 	}
 	return bytes
-}
-
-func requestedCounts(b *protocol.CopyRanges) replicaCounts {
-	return replicaCounts{b.Replicas, b.NextReplicas}
 }

@@ -60,15 +60,23 @@ func (s *slot) hasPendingFetch() bool {
 // mergeCopies merges the copies in a source's answer into the local ones. If any page fails its
 // checksum, it merges none of them and returns false.
 func (r *receiver) mergeCopies(f *session, from string, entries []protocol.SentCopy) bool {
+	if !r.areSound(from, entries) {
+		return false
+	}
+	r.copies.prefetch(entries)
+	for i := range entries {
+		r.mergeCopy(f, from, &entries[i])
+	}
+	return true
+}
+
+// areSound reports whether all pages from a source match their checksums.
+func (r *receiver) areSound(from string, entries []protocol.SentCopy) bool {
 	for i := range entries {
 		if e := &entries[i]; !protocol.SoundPages(e.Pages) {
 			r.env.note("corrupt page in a pull", e.Key, from, e.Meta.Stamp.String())
 			return false
 		}
-	}
-	r.copies.prefetch(entries)
-	for i := range entries {
-		r.mergeCopy(f, from, &entries[i])
 	}
 	return true
 }
@@ -103,9 +111,7 @@ func (r *receiver) mergeCopy(f *session, from string, e *protocol.SentCopy) {
 	switch {
 	case !newer: // a stamp never goes back
 	case e.Has: // the entry has the pages
-		r.taken++
-		f.bulk.progress.keys++
-		f.bulk.progress.bytes += e.Size()
+		r.countTaken(f, e)
 		r.copies.install(s, e.Meta.Promised, e.Meta.Stamp, protocol.ClonePages(e.Pages))
 	default:
 		// The key does not count as filled until the pages have been fetched.

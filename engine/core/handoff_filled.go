@@ -18,6 +18,7 @@ func (r *receiver) complete() bool {
 func (r *receiver) filledKey(s *slot) bool {
 	p := r.cluster.place(s)
 	switch {
+	case r.copies.isReserved(s): // the ingestion would replace what this member has acknowledged
 	case p.inBase:
 		return !r.cluster.placement.self.Refilling || r.isFilledBy(&r.refill, s)
 	case p.counts: // this member is only in S', so the step is in the switch stage

@@ -12,7 +12,7 @@ const (
 	pullRetryDelay = 30 * ms // delay before retrying a source that was not ready
 	reportInterval = 1000 * ms
 	fetchKeys      = 64 // maximum number of keys in one Fetch
-	// maxPulls limits the pulls that one fill of a shard has in flight, and so the memory of their
+	// maxPulls limits the comparisons that one fill of a shard has in flight, and so the memory of their
 	// answers. With two, one slow source does not hold up the others.
 	maxPulls = 2
 )
@@ -32,6 +32,7 @@ type receiver struct {
 	credit         credit
 	taken          uint64 // states installed from pulls
 	droppedAnswers uint64 // see Stats
+	chargedBytes   int    // see chargeMemory
 	saving         bool   // see SaveMemory
 	throttled      bool   // see Throttle
 }
@@ -136,9 +137,10 @@ func (r *receiver) tick() {
 	r.credit.earn(r.rateLimit()) // an idle shard passes its credit on
 	r.advance(&r.step)
 	r.advance(&r.refill)
-	if len(r.env.batch.puts) > 0 && !r.isBatchGrowing(&r.step) && !r.isBatchGrowing(&r.refill) {
-		r.env.finishBulkBatch()
+	if r.spoolingFill() == nil {
+		r.copies.spool.seal()
 	}
+	r.chargeMemory()
 }
 
 // advance does the next part of a fill: it drops outdated local copies, sends pulls and fetches,
@@ -150,6 +152,7 @@ func (r *receiver) advance(f *session) {
 	// Pull only after the leftovers are gone. Discarding cannot tell them from pulled copies.
 	if r.discardLeftovers(&f.bulk) {
 		r.markClean(f)
+		r.copyInBulk(f)
 		r.askSources(f)
 		r.fetchPending(f)
 	}
@@ -181,7 +184,7 @@ const (
 
 func (r *receiver) phaseOf(f *session) phase {
 	switch {
-	case !f.done && r.cluster.isCopying(&f.bulk, copying):
+	case !f.done && (f.bulk.isStoring || r.cluster.isCopying(&f.bulk, copying)):
 		return copying
 	case f.mode != protocol.PullCopy && (!f.done || !r.mayReportRefill(f)):
 		// A refill that has started empty goes on asking, to learn when the others are complete.
@@ -204,53 +207,42 @@ func (r *receiver) isPaused(f *session, p phase) bool {
 	return noRequestNeedsIt && r.isLowOnSpace()
 }
 
-// askSources sends a fill's next pulls to the sources that have none in flight, as far as the
+// askSources sends a fill's next range digests to the sources that have none in flight, as far as the
 // limits on rate and concurrency allow.
 func (r *receiver) askSources(f *session) {
-	phase := r.phaseOf(f)
-	if phase == finished {
+	if r.phaseOf(f) != comparing {
 		return
 	}
 	var idle []*sourceState
 	inFlight := 0
-	hasSourceInProgress := false // a source that has answered a comparison is being asked for more
+	hasSourceInProgress := false // a source that has answered is being asked for more
 	for _, id := range sortedKeys(f.sources) {
 		src := f.sources[id]
-		// Any source may serve a bulk copy. A comparison needs only those that fill keys.
-		isUseful := phase != comparing || src.isNeeded && !src.done
-		pull := src.pullOf(phase)
-		wasOpen := pull.isOpen()
-		r.cluster.checkForLoss(pull)
+		wasOpen := src.diffPull.isOpen()
+		r.cluster.checkForLoss(&src.diffPull)
 		switch {
-		case r.cluster.isAwaited(pull):
+		case r.cluster.isAwaited(&src.diffPull):
 			inFlight++
 			hasSourceInProgress = hasSourceInProgress || src.progress() > 0
 		case wasOpen:
 			// It has stalled, or is lost. Either way, other sources now go first.
 			src.fail("no answer", r.env.now)
-		case isUseful && r.env.now >= src.notBefore:
+		case src.isNeeded && !src.done && r.env.now >= src.notBefore:
 			idle = append(idle, src)
 		}
 	}
-	// Ask the least recently asked source first, so that none starves. Begin at another source in
-	// each shard and member, so that they do not all ask the same one.
+	// The source that is furthest along goes first, because one is finished before the next. Then comes the
+	// least recently asked one, so that none starves. Each shard and member begins at another source.
 	order := func(src *sourceState) uint64 { return mix(hashText(f.serial, src.id)) }
 	slices.SortFunc(idle, func(a, b *sourceState) int {
-		return cmp.Or(cmp.Compare(a.pullOf(phase).sent, b.pullOf(phase).sent), cmp.Compare(order(a), order(b)))
+		return cmp.Or(cmp.Compare(b.progress(), a.progress()), cmp.Compare(a.diffPull.sent, b.diffPull.sent), cmp.Compare(order(a), order(b)))
 	})
-	if phase == comparing {
-		// The source that is furthest along goes first, because one is finished before the next.
-		slices.SortStableFunc(idle, func(a, b *sourceState) int { return cmp.Compare(b.progress(), a.progress()) })
-	}
 	for _, src := range idle {
 		// Backpressure from memory or disk, from pending fetches, or from the rate limit.
-		if r.isPaused(f, phase) || r.backlogged(f) || !r.mayPull() {
+		if r.isPaused(f, comparing) || r.backlogged(f) || !r.mayPull() {
 			return
 		}
-		if phase != comparing && inFlight > 0 && r.copiesInOrder(f) {
-			return // the next pull begins where the answer ends
-		}
-		if phase == comparing && hasSourceInProgress {
+		if hasSourceInProgress {
 			// Finish one source first. The others then have equal sums, and need not read the
 			// same differences again.
 			return
@@ -259,11 +251,11 @@ func (r *receiver) askSources(f *session) {
 			return
 		}
 		// A refill that is done asks only for mayReportRefill, which needs its answers after a declared loss too.
-		if phase == comparing && !f.done && !r.isSourceNeeded(f, src.id) {
+		if !f.done && !r.isSourceNeeded(f, src.id) {
 			continue // the fill would end without its answer
 		}
-		r.askSource(f, src, phase)
-		if r.cluster.isAwaited(src.pullOf(phase)) {
+		r.askSource(f, src)
+		if r.cluster.isAwaited(&src.diffPull) {
 			inFlight++
 			hasSourceInProgress = src.progress() > 0
 		}
@@ -282,42 +274,20 @@ func (r *receiver) isSourceNeeded(f *session, source string) bool {
 	})
 }
 
-// askSource sends src the next pull of phase p, unless src is down or has nothing to give.
-func (r *receiver) askSource(f *session, src *sourceState, p phase) {
+// askSource sends src the next range digests, unless src is down.
+func (r *receiver) askSource(f *session, src *sourceState) {
 	switch {
 	case r.cluster.isDown(src.id):
 		src.notBefore = r.env.now + pullRetryDelay
-		src.fail("down", r.env.now)
-	case p == comparing && !r.copies.sums.isBuilt:
+		src.fail(whyDown, r.env.now)
+	case !r.copies.sums.isBuilt:
 		src.why = "member " + r.env.cfg.Self + " is still scanning its copies after a start"
-	case p == comparing:
+	default:
 		f.comparesSince = cmp.Or(f.comparesSince, r.env.now)
 		src.digests = r.digests(f, src)
 		id := protocol.PullID{Session: f.id, Mode: f.mode, Seq: r.cluster.beginRequest(&src.diffPull, src.id)}
 		r.cluster.send(src.id, &protocol.DiffRanges{PullID: id, From: src.from, Digests: src.digests})
-	case r.cluster.mayAnswer(src.id): // otherwise it is refilling, so leave the bulk copy to another replica
-		r.askForCopies(f, src, p)
 	}
-}
-
-// askForCopies sends src a pull of the bulk copy, if it holds ranges that are missing.
-func (r *receiver) askForCopies(f *session, src *sourceState, p phase) {
-	ranges := r.nextRanges(f, src.id, p)
-	if len(ranges) == 0 {
-		return
-	}
-	src.ranges = ranges
-	pull := &protocol.CopyRanges{
-		PullID:   protocol.PullID{Session: f.id, Mode: f.mode, Seq: r.cluster.beginRequest(&src.bulkPull, src.id)},
-		Replicas: ranges[0].counts.base, NextReplicas: ranges[0].counts.next, MaxBytes: f.bulk.window.size(),
-	}
-	if f.mode == protocol.PullSwitch {
-		pull.Mode = protocol.PullCopy // the mode of a change's bulk copy, in either stage
-	}
-	for _, x := range ranges {
-		pull.Ranges = append(pull.Ranges, x.TokenRange)
-	}
-	r.cluster.send(src.id, pull)
 }
 
 // sessionOf returns the fill to which an answer belongs. It returns nil if that fill has ended: an
@@ -344,14 +314,14 @@ func (r *receiver) acceptAnswer(from string, id protocol.PullID, p phase) (*sess
 	return f, f.sources[from]
 }
 
-// mergeAnswer merges the entries of an answer to a pull of ranges, and reports whether it could. If
-// not, the same tokens are asked for again later.
-func (r *receiver) mergeAnswer(f *session, src *sourceState, code protocol.Code, entries []protocol.SentCopy) bool {
+// checkAnswer reports whether an answer to a pull of ranges can be used. If not, the same tokens are asked
+// for again later.
+func (r *receiver) checkAnswer(src *sourceState, code protocol.Code, entries []protocol.SentCopy) bool {
 	r.credit.charge(entries)
 	switch {
 	case code != protocol.CodeOK:
 		src.fail(code.String(), r.env.now)
-	case !r.mergeCopies(f, src.id, entries):
+	case !r.areSound(src.id, entries):
 		src.fail("sent a corrupt page", r.env.now)
 	default:
 		src.why = ""
@@ -359,32 +329,6 @@ func (r *receiver) mergeAnswer(f *session, src *sourceState, code protocol.Code,
 	}
 	src.notBefore = r.env.now + pullRetryDelay
 	return false
-}
-
-// rangesCopied handles an answer of the bulk copy. That may be stale or incomplete, so the source does
-// not count as having answered.
-func (r *receiver) rangesCopied(m *protocol.Message, b *protocol.RangesCopied) {
-	id := b.PullID
-	if id.Mode == protocol.PullCopy {
-		id.Session = r.step.id // it may have been asked for in an earlier step; see inheritBulkPulls
-	}
-	f, src := r.acceptAnswer(m.From, id, copying)
-	if f == nil {
-		return
-	}
-	r.env.batch.isOpen = r.writesInBulk(f)
-	isMerged := r.mergeAnswer(f, src, b.Code, b.Entries)
-	r.env.batch.isOpen = false
-	if !isMerged {
-		return
-	}
-	before := r.phaseOf(f)
-	f.bulk.copied(src.ranges, b, m.Delay)
-	if r.env.batch.bytes >= r.env.bulkBatchBytes() || r.phaseOf(f) != before {
-		r.env.finishBulkBatch()
-	}
-	r.checkSession(f)
-	r.askSources(f)
 }
 
 // rangesDiffed handles an answer to range digests. The source then counts for all keys before b.Next.
@@ -396,10 +340,11 @@ func (r *receiver) rangesDiffed(m *protocol.Message, b *protocol.RangesDiffed) {
 	if b.Code == protocol.CodeReceiving && b.Empty {
 		src.emptyAt = m.Version // the source has lost its data too
 	}
-	if !r.mergeAnswer(f, src, b.Code, b.Entries) {
+	if !r.checkAnswer(src, b.Code, b.Entries) {
 		r.checkSession(f) // the refusal may show that all replicas have lost their data; see allLost
 		return
 	}
+	r.mergeCopies(f, src.id, b.Entries)
 	if b.Done {
 		src.done = true
 	} else {

@@ -118,9 +118,11 @@ func (w sendWindow) size() int { return max(w.bytes, minWindowBytes) }
 func (w *sendWindow) adapt(bytes int, delay protocol.Time) {
 	switch {
 	case delay > targetLinkDelay:
-		w.bytes /= 2
+		w.bytes = min(w.bytes, bytes) / 2
+	case delay < targetLinkDelay/8: // four times as much would still stay below the target
+		w.bytes = max(w.bytes, bytes*4)
 	case delay < targetLinkDelay/2:
 		// A small message does not show that the link can carry large ones.
-		w.bytes = min(max(w.bytes, bytes*3/2), protocol.MaxTransferBytes)
+		w.bytes = max(w.bytes, bytes*3/2)
 	}
 }

@@ -329,6 +329,12 @@ func TestComparisonDoesNotWaitForEarlyCopies(t *testing.T) {
 		}
 		return false
 	}
+	s.step("a", 0, &PlacementChanged{Placement: copying})
+	a.step.bulk.missing = slices.DeleteFunc(a.step.bulk.missing, isActive) // or one round would get all ranges
+	for _, src := range a.step.sources {
+		src.bulkPull = request{}
+	}
+	s.queue = nil
 	s.run(2000*ms, map[protocol.Time]*protocol.Placement{0: copying, 1000 * ms: switching})
 	if !isLimited || !a.step.done {
 		t.Errorf("got a limited early copy: %t, and the fill done: %t; want both", isLimited, a.step.done)
@@ -412,7 +418,7 @@ func TestOnlyThrottledTicksAnswerWaitingPulls(t *testing.T) {
 		s.hear(from, &protocol.CopyRanges{PullID: pullID(protocol.PullCopy, v.StepBegan, 6)})
 	}
 	s.source.credit.bytes = 1000
-	for i, want := range []string{"", "d", "e"} {
+	for i, want := range []string{"", "de"} {
 		s.step(&Tick{Busy: i == 0})
 		if got := recipients[*protocol.RangesCopied](s); got != want {
 			t.Errorf("tick %d: got answers to %q, want %q", i, got, want)
@@ -473,9 +479,10 @@ func TestSendWindowFollowsTheDelayInTransit(t *testing.T) {
 		delay protocol.Time
 		want  int
 	}{
-		{"full and quick", start, 0, start * 3 / 2},
+		{"full and very quick", start, 0, start * 4},
+		{"full and quick", start, targetLinkDelay / 4, start * 3 / 2},
 		{"small and quick", 100, 0, start},
-		{"huge and quick", 4 * protocol.MaxTransferBytes, 0, protocol.MaxTransferBytes},
+		{"late and below the window", start / 2, targetLinkDelay + 1, start / 4},
 		{"on target", start, targetLinkDelay, start},
 		{"late", start, targetLinkDelay + 1, start / 2},
 	} {

@@ -122,6 +122,9 @@ type sourceState struct {
 	failedAt  protocol.Time
 }
 
+// whyDown is sourceState.why for a member that is down.
+const whyDown = "down"
+
 // fail records why the pull from this source is stalled.
 func (s *sourceState) fail(why string, now protocol.Time) {
 	s.why = why

@@ -55,6 +55,10 @@ func (r *receiver) fillOne(s *slot) {
 		// No answer can fill a key in the copy stage, or before the leftovers are discarded.
 		return
 	}
+	if r.copies.isReserved(s) {
+		r.copies.spool.seal() // the request is repeated until the key may be pulled
+		return
+	}
 	// A full member that gains the key pulls it only if the step would otherwise cost the key its
 	// quorum.
 	if r.cluster.isFull(r.env.cfg.Self) {

@@ -1,8 +1,6 @@
 package core
 
 import (
-	"slices"
-
 	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
@@ -16,7 +14,7 @@ type source struct {
 	receiver *receiver
 
 	credit  credit
-	waiting []protocol.Message // CopyRanges that wait for the rate limit, oldest first; one for each sender and mode
+	waiting []*bulkAnswer // oldest first; one for each sender and mode
 }
 
 const (
@@ -29,50 +27,6 @@ const (
 	// lastToken is the highest token. A scan of the ring runs from 0 to lastToken.
 	lastToken = ^ring.Token(0)
 )
-
-// copyRanges queues the pull of a bulk copy. Only these wait for the rate limit, because calls may
-// depend on the other pulls.
-func (src *source) copyRanges(m *protocol.Message, b *protocol.CopyRanges) {
-	src.waiting = slices.DeleteFunc(src.waiting, func(x protocol.Message) bool {
-		return x.From == m.From && x.Body.(*protocol.CopyRanges).Mode == b.Mode // the sender has given it up
-	})
-	src.waiting = append(src.waiting, *m)
-	src.answerWaiting()
-}
-
-// lossCheck answers a LossCheck. All earlier requests have been answered, unless they wait for the
-// rate limit.
-func (src *source) lossCheck(from string, b *protocol.LossCheck) {
-	ans := &protocol.LossChecked{Before: b.Seq}
-	for _, m := range src.waiting {
-		if m.From == from {
-			ans.Before = min(ans.Before, m.Body.(*protocol.CopyRanges).Seq)
-		}
-	}
-	src.cluster.send(from, ans)
-}
-
-// answerWaiting answers the oldest queued pull of a bulk copy, if the rate limit allows. More would make
-// one Step too long.
-func (src *source) answerWaiting() {
-	if !src.cluster.registered() {
-		return
-	}
-	// Earn credit even if no pull waits, so that an idle shard passes it on to the others.
-	hasCredit := src.credit.earn(src.cluster.placement.Rate)
-	if !hasCredit || len(src.waiting) == 0 {
-		return
-	}
-	m := src.waiting[0]
-	src.waiting = slices.Delete(src.waiting, 0, 1)
-	b := m.Body.(*protocol.CopyRanges)
-	ans := &protocol.RangesCopied{PullID: b.PullID, Code: src.validateRangePull(&m, b.PullID)}
-	if ans.Code == protocol.CodeOK {
-		src.addCopies(b, ans)
-		src.credit.charge(ans.Entries)
-	}
-	src.cluster.send(m.From, ans)
-}
 
 // diffRanges answers a pull with range digests.
 func (src *source) diffRanges(m *protocol.Message, b *protocol.DiffRanges) {
@@ -144,47 +98,6 @@ func (src *source) pullKey(m *protocol.Message, b *protocol.PullKey) {
 		}
 	}
 	src.cluster.send(m.From, ans)
-}
-
-// addCopies adds the whole copies in the requested ranges to the answer, until that is full.
-func (src *source) addCopies(b *protocol.CopyRanges, ans *protocol.RangesCopied) {
-	sizes := &src.env.cfg.Sizes
-	bytes := 0
-	budget := sizes.PullScan
-	hasSpace := func() bool {
-		return bytes < min(b.MaxBytes, sizes.PullBytes) && len(ans.Entries) < sizes.PullEntries && budget > 0
-	}
-	for _, r := range b.Ranges[:min(len(b.Ranges), maxBulkRanges)] {
-		var last ring.Token // of the last copy that was visited
-		next, done := rangeWalk{
-			from: startOf(r.First), to: r.Last, budget: budget,
-			selects: func(*location) bool { return true }, // so that all ranges share the budget
-			visit: func(e *protocol.Entry, p *location) bool {
-				budget--
-				last = ring.Token(e.At)
-				// The ranges apply only to actor types with the replica counts that the pull names.
-				isRequested := p.inBase && src.cluster.placement.countsOf(e.Key.Type) == requestedCounts(b)
-				if isRequested {
-					x := src.copies.listed(e)
-					x.Has = true
-					x.Pages = src.copies.pagesOf(e)
-					ans.Entries = append(ans.Entries, x)
-					bytes += x.Size()
-					src.env.cost += 1 + costOfBytes(x.Size())
-				}
-				return hasSpace()
-			},
-		}.run(src.cluster, src.copies)
-		ans.Next = ring.Token(next.At)
-		if !done {
-			// This leaves out any further copies with the same token. A bulk copy may be
-			// incomplete, because the comparison that follows finds them.
-			ans.Next = last + 1
-		}
-		if !done || !hasSpace() {
-			return // the answer covers all ranges before ans.Next, so it must leave no gap
-		}
-	}
 }
 
 // listDifferences adds the copies of the ranges that differ to the answer for the member to,

@@ -110,7 +110,7 @@ func TestSourceKeepsTheRate(t *testing.T) {
 	s.run(seconds*1000*ms, map[protocol.Time]*protocol.Placement{0: v})
 	var got []int
 	for _, id := range s.ids[1:] {
-		got = append(got, s.cores[id].count()*size)
+		got = append(got, int(s.cores[id].receiver.taken)*size)
 	}
 	if all := got[0] + got[1] + got[2] + got[3]; all < rate*seconds*9/10 || all > rate*seconds+rateBurst || slices.Min(got) < all/8 {
 		t.Errorf("got %v bytes, want about %d each", got, rate*seconds/4)

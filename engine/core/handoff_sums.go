@@ -53,6 +53,16 @@ func (s *sums) isBucketEmpty(t ring.Token) bool {
 	return s.isBuilt
 }
 
+// isKnownEmptyAt reports whether the token t is known to have no copy of the types with the replica counts w.
+func (s *sums) isKnownEmptyAt(t ring.Token, w replicaCounts) bool {
+	for tokens, b := range s.table(w).overlapping(protocol.TokenRange{First: t, Last: t}) {
+		if r := b.occupied(tokens); r.First <= t && t <= r.Last {
+			return false
+		}
+	}
+	return s.isBuilt
+}
+
 // update replaces the hash of a copy in its bucket. The zero CopyMeta stands for no copy.
 func (s *sums) update(t ring.Token, k protocol.Key, before, after protocol.CopyMeta) {
 	s.replace(t, k, before, after, protocol.Sum{})

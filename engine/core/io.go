@@ -61,6 +61,10 @@ type Tick struct {
 // as due timers. Send it when Core.Overdue reports true.
 type Again struct{}
 
+// Resume is both an effect and an input. The caller passes it back, in its turn among the messages of
+// transfers. So a long transfer takes many short Steps, and waits for no tick.
+type Resume struct{ Shard int }
+
 // PeerLost tells a Core that the connection to a member broke, so messages to it may have been
 // lost. The calls pending there fail with an unknown outcome.
 type PeerLost struct{ Member string }
@@ -93,6 +97,7 @@ func (*Abandon) IsInput()          {}
 func (*Loaded) IsInput()           {}
 func (*Tick) IsInput()             {}
 func (*Again) IsInput()            {}
+func (*Resume) IsInput()           {}
 func (*PeerLost) IsInput()         {}
 func (*AnswersLost) IsInput()      {}
 func (*ReachChanged) IsInput()     {}
@@ -112,10 +117,11 @@ type Effect interface{ IsEffect() }
 //     member crashes, its activations end with it.
 //   - Release and Released. They concern activations, which are in memory only.
 //   - The answer to a Probe of a key without unwritten changes.
-//   - Load. It is emitted only for a key without unwritten changes.
+//   - Load, Spool and Ingest. They are emitted only for keys without unwritten changes.
+//   - Resume.
 func Early(e Effect) bool {
 	switch e := e.(type) {
-	case *Reply, *protocol.Committed, *Load:
+	case *Reply, *protocol.Committed, *Load, *Spool, *Ingest, *Resume:
 		return true
 	case *Send:
 		return e.IsEarly
@@ -193,6 +199,7 @@ type ReadFailed struct {
 
 func (*ReadFailed) IsEffect()    {}
 func (*Load) IsEffect()          {}
+func (*Resume) IsEffect()        {}
 func (*Corrupt) IsEffect()       {}
 func (*Persist) IsEffect()       {}
 func (*Send) IsEffect()          {}

@@ -25,7 +25,8 @@ func (c *copies) startLoad(s *slot) (ready bool) {
 		return false
 	}
 	c.cache.misses++
-	if !c.env.cfg.Durable { // a store in memory answers at once
+	// A store in memory answers at once. A Load of a reserved key could be overtaken by the ingestion.
+	if !c.env.cfg.Durable || c.isReserved(s) {
 		c.load(s)
 		return true
 	}
@@ -48,6 +49,9 @@ func (c *copies) await(m *protocol.Message, k protocol.Key) *slot {
 	}
 	s := c.cache.use(k)
 	if c.startLoad(s) {
+		if c.env.cfg.Durable {
+			c.env.total.loading.release(m)
+		}
 		return s
 	}
 	s.loading.requests = append(s.loading.requests, *m)

@@ -76,6 +76,9 @@ func (c *Core) receive(m *protocol.Message) {
 
 // receiveTransfer dispatches a message of a fill, a sweep or tombstone GC.
 func (c *Core) receiveTransfer(m *protocol.Message) {
+	if c.receiver.needsReservedKey(m.Body) {
+		return // as if it was lost, so it is asked for again
+	}
 	switch b := m.Body.(type) {
 	case *protocol.CopyRanges:
 		c.source.copyRanges(m, b)

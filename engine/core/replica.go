@@ -34,7 +34,8 @@ func (r *replica) admit(m *protocol.Message, s *slot) protocol.Code {
 		// The copy may lack commits and promises, so it must not count in a quorum yet.
 		// The other replicas are usually a quorum without a learner. If not, the owner repeats its
 		// request. A refilling member stores no commit before it has filled the key, so it pulls at once.
-		if isRepeat(m.Body) || r.cluster.place(s).inBase {
+		// A reserved key is left alone until then, or each call would end a spool.
+		if isRepeat(m.Body) || p.inBase && !r.copies.isReserved(s) {
 			r.receiver.fillOne(s)
 		}
 		return protocol.CodeReceiving
@@ -75,6 +76,9 @@ func (r *replica) mayLearn(s *slot, b *protocol.Accept) bool {
 	p := r.cluster.place(s)
 	if p.inBase || len(r.receiver.step.bulk.leftovers) > 0 || r.receiver.filledKey(s) {
 		return false
+	}
+	if r.copies.isReserved(s) {
+		return false // the ingestion would replace the commit
 	}
 	// This member may not know yet which epochs its sources refuse for keys without a copy, and a late write
 	// of such an epoch would bring a deleted key back. All of those epochs are from before the fence.

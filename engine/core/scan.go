@@ -55,10 +55,11 @@ func (c *copies) scan(x protocol.Index, from protocol.Position, to uint64, visit
 	return more
 }
 
-// isOutdatedInStore reports whether the store may lack the last change of a key's copy.
+// isOutdatedInStore reports whether the store may lack the last change of a key's copy, or may have a
+// copy that the Core must not see yet.
 func (c *copies) isOutdatedInStore(k protocol.Key) bool {
 	s := c.cached(k)
-	return s != nil && c.cache.isDirty(s)
+	return s != nil && c.cache.isDirty(s) || c.spool.reservesKey(k)
 }
 
 // scanBackward is like scan, but visits the positions in [from, before), in descending order.

@@ -18,9 +18,11 @@ type scene struct {
 	drop  func(protocol.Message) bool // reports whether a message does not arrive, or not yet
 	on    func(id string, x Effect)   // called for every effect
 	each  func()                      // called at each instant before messages arrive; may be nil
-	busy  bool                        // of all ticks
-	queue []protocol.Message
-	now   protocol.Time
+	// withholds, unless it is nil, reports whether the test will pass the answer to an effect itself.
+	withholds func(Input) bool
+	busy      bool // of all ticks
+	queue     []protocol.Message
+	now       protocol.Time
 
 	linkDelay protocol.Time // Message.Delay of all messages
 }
@@ -77,9 +79,8 @@ func (s *scene) step(id string, now protocol.Time, in Input) {
 		s.on(id, x)
 	}
 	for _, x := range out {
-		if load, ok := x.(*Load); ok {
-			stored, err := c.storage().Get(load.Key)
-			s.step(id, now, &Loaded{stored, err})
+		if in := c.storage().answer(x); in != nil && (s.withholds == nil || !s.withholds(in)) {
+			s.step(id, now, in)
 		}
 	}
 }

@@ -38,6 +38,12 @@ func ShardsOf(in Input, shards int) uint64 {
 		return 1 << protocol.ShardOfToken(in.token.of(&in.Key), shards)
 	case *Abandon:
 		return 1 << in.Shard
+	case *Resume:
+		return 1 << in.Shard
+	case *Spooled:
+		return 1 << in.Shard
+	case *Ingested:
+		return 1 << in.Shard
 	case *Loaded:
 		return 1 << protocol.ShardOf(in.Copy.Key, shards)
 	case *protocol.Executed:

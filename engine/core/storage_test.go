@@ -27,6 +27,7 @@ type testStorage struct {
 	copies  map[protocol.Key]protocol.StoredCopy
 	indexes [][protocol.Indexes]*btree.BTreeG[protocol.Position] // by shard
 	written []uint64
+	spooled []protocol.Put
 	reads   int   // calls of Get, and entries of scans
 	err     error // returned by all reads
 }
@@ -88,6 +89,25 @@ func (st *testStorage) apply(effects []Effect) {
 			}
 		}
 	}
+}
+
+// answer carries out an effect that has an answer, and returns that. Otherwise it returns nil.
+func (st *testStorage) answer(x Effect) Input {
+	switch x := x.(type) {
+	case *Load:
+		stored, err := st.Get(x.Key)
+		return &Loaded{stored, err}
+	case *Spool:
+		st.spooled = append(st.spooled, x.Puts...)
+		return &Spooled{Shard: x.Shard}
+	case *Ingest:
+		st.apply([]Effect{&Persist{Puts: st.spooled}})
+		st.spooled = nil
+		return &Ingested{x.Shard}
+	case *Resume:
+		return x
+	}
+	return nil
 }
 
 func (st *testStorage) Written(shard int) uint64 { return st.written[shard] }
@@ -572,7 +592,7 @@ func TestThrottleSlowsPulls(t *testing.T) {
 	s := newScene(2, func(id string) *contents { return map[string]*contents{"a": held}[id] })
 	s.step("b", 0, &Throttle{On: true})
 	s.run(3000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 6, 6, protocol.Copy, "a", "ab", "", map[string]int{"": 2})})
-	if got := s.cores["b"].count() * size; got < 2*throttledBytesPerSecond || got > 5*throttledBytesPerSecond {
+	if got := int(s.cores["b"].receiver.taken) * size; got < 2*throttledBytesPerSecond || got > 5*throttledBytesPerSecond {
 		t.Errorf("got %d bytes in 3 s, want about %d a second", got, throttledBytesPerSecond)
 	}
 	s.step("b", s.now, &Throttle{})

@@ -39,6 +39,7 @@ func TestFillResumesWithinToken(t *testing.T) {
 		}
 		d := s.cores["d"]
 		s.drop = func(m protocol.Message) bool {
+			onlyNames(m) // the bulk copy is limited by bytes
 			if _, entries, _ := pullAnswer(m.Body); len(entries) > maxEntries {
 				t.Fatalf("mode %d: got an answer with %d copies, want at most %d", mode, len(entries), maxEntries)
 			}

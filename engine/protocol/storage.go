@@ -60,9 +60,6 @@ type Put struct {
 	Shard int
 	Seq   uint64 // counts the Puts of a shard in this process, from 1; 0 for a mark (see MarkOf)
 	Meta  CopyMeta
-	// IsBulk marks a run of Puts whose keys are neighbours in token order, and for which no call
-	// waits. It only tells the store how to write them at the least cost.
-	IsBulk bool
 
 	// If Full is set, Pages are all pages of the copy. Otherwise they are the changed ones. Full is
 	// always set unless the copy is Large both before and after.
@@ -80,6 +77,12 @@ func (p *Put) IsRewrite() bool {
 	after := p.After
 	after.Changed = p.Before.Changed
 	return after == p.Before
+}
+
+// SpoolSize describes the copies of a bulk copy that a store has been given, but has not ingested yet.
+type SpoolSize struct {
+	MemoryBytes int
+	IsFull      bool // they should be ingested now
 }
 
 // Summary has the properties of a copy that determine its index entries and its stored form. So a

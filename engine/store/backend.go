@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"iter"
 
 	"github.com/hashicorp/go-hclog"
 )
@@ -47,6 +48,19 @@ type Overlapper interface {
 	BeginWrite(ctx context.Context, b *Batch) (awaitSync func() error, err error)
 }
 
+// Ingester is a Backend that can write sorted records to files in advance, without delaying other writes.
+type Ingester interface{ NewTables() Tables }
+
+// Tables holds records that are not part of a backend until it has written a Batch with them. Its methods
+// are not safe for concurrent use. The backend removes unused Tables when it is closed or opened.
+type Tables interface {
+	// Add adds records. The keys of each Span must ascend, also from call to call. If ctx ends first,
+	// it may go on reading the records after it has returned an error.
+	Add(ctx context.Context, records iter.Seq[Op]) error
+	// Finish makes the files durable.
+	Finish(ctx context.Context) error
+}
+
 // Usage describes the resources that a backend uses. What it does not know is 0.
 type Usage struct {
 	MemTableBytes       uint64 // memory of the memtables; without cgo, it is on the Go heap
@@ -87,9 +101,9 @@ type Batch struct {
 	// LiveBytes estimates the size of all records after the batch. It tells a backend when deletions
 	// have left much garbage.
 	LiveBytes int64
-	// IsBulk reports that the batch has long runs of neighbouring keys, and that its cost matters more
-	// than its latency.
-	IsBulk bool
+	// Tables are further records, which an Ingester has written in advance. They are finished, and
+	// have no span in common with each other or with Ops.
+	Tables []Tables
 
 	buf []byte // holds the latest keys and values of Ops
 }
@@ -113,7 +127,7 @@ func (b *Batch) reset() {
 	clear(b.Ops)
 	b.Ops = b.Ops[:0]
 	b.buf = b.buf[:0]
-	b.IsBulk = false
+	b.Tables = nil
 }
 
 func (b *Batch) set(key, value []byte) { b.Ops = append(b.Ops, Op{key, value}) }

@@ -113,10 +113,10 @@ func prefixEnd(prefix []byte) []byte {
 	return append(bytes.Clone(prefix[:n-1]), prefix[n-1]+1)
 }
 
-// encode adds to s.batch the sets and deletes that update one stored copy, its pages and its index
+// encode adds to a batch the sets and deletes that update one stored copy, its pages and its index
 // entries.
-func (s *Store) encode(p *protocol.Put) {
-	a, b := s.addressOf(p.Key), &s.batch
+func (s *Store) encode(b *Batch, p *protocol.Put) {
+	a := s.addressOf(p.Key)
 	for _, name := range p.Removed {
 		b.set(b.keep(a.appendPageKey(b.buf, name)), nil)
 	}

@@ -34,6 +34,7 @@ type Store struct {
 	shards  int
 	written [protocol.Shards]atomic.Uint64 // see Written
 	totals  atomic.Pointer[Totals]         // as of the last durable write
+	spools  [protocol.Shards]spool
 
 	mu       sync.Mutex // held while a write begins; it guards the next fields
 	begun    *Totals    // as of the last write that has begun
@@ -118,9 +119,8 @@ func (s *Store) Begin(ctx context.Context, puts []protocol.Put, placement *proto
 	var lastSeq [protocol.Shards]uint64
 	for i := range puts {
 		p := &puts[i]
-		s.encode(p)
+		s.encode(&s.batch, p)
 		totals.add(p)
-		s.batch.IsBulk = s.batch.IsBulk || p.IsBulk
 		lastSeq[p.Shard] = max(lastSeq[p.Shard], p.Seq)
 	}
 	if placement != nil {
@@ -139,7 +139,7 @@ func (s *Store) Begin(ctx context.Context, puts []protocol.Put, placement *proto
 			return s.explain("write", err)
 		}
 		// These are published only after the sync, because a core may evict what Written covers.
-		s.totals.Store(totals)
+		s.publish(totals)
 		for shard, seq := range lastSeq {
 			// A shard without a numbered put in this write keeps its number.
 			if seq != 0 {
@@ -148,6 +148,14 @@ func (s *Store) Begin(ctx context.Context, puts []protocol.Put, placement *proto
 		}
 		return nil
 	}, nil
+}
+
+// publish sets the totals of a write that has become durable, unless a later one has done so. An
+// ingestion may finish before an earlier write.
+func (s *Store) publish(totals *Totals) {
+	for last := s.totals.Load(); last.writes < totals.writes; last = s.totals.Load() {
+		s.totals.CompareAndSwap(last, totals)
+	}
 }
 
 // beginBatch passes s.batch to the backend, together with the store's updated counts of keys and bytes.

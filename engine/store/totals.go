@@ -20,6 +20,7 @@ type Totals struct {
 	Bytes       int64                // estimated size of all records
 	Types       map[string]TypeCount // keys with a state, by type
 	indexSets   map[indexSetKey]int  // keys with an actor's state
+	writes      uint64               // since Open; it orders the Totals, and is not stored
 }
 
 type indexSetKey struct {
@@ -40,8 +41,14 @@ const (
 	pageOverhead = 12
 )
 
+func newTotals() *Totals {
+	return &Totals{Types: map[string]TypeCount{}, indexSets: map[indexSetKey]int{}}
+}
+
+// clone returns the totals with which the next write begins.
 func (t *Totals) clone() *Totals {
 	c := *t
+	c.writes++
 	c.Types = maps.Clone(t.Types)
 	c.indexSets = maps.Clone(t.indexSets)
 	return &c
@@ -61,9 +68,27 @@ func (t *Totals) add(p *protocol.Put) {
 	}
 }
 
+// addAll adds the totals of new copies.
+func (t *Totals) addAll(o *Totals) {
+	t.Uptime = max(t.Uptime, o.Uptime)
+	t.Copies += o.Copies
+	t.Pending += o.Pending
+	t.DeadLetters += o.DeadLetters
+	t.Bytes += o.Bytes
+	for typ, n := range o.Types {
+		t.Types[typ] = TypeCount{t.Types[typ].Keys + n.Keys, t.Types[typ].Bytes + n.Bytes}
+	}
+	for k, n := range o.indexSets {
+		t.countIndexSet(k, n)
+	}
+}
+
 func (t *Totals) countIndexSet(k indexSetKey, n int) {
+	if k.set == "" {
+		return // it has no state
+	}
 	t.indexSets[k] += n
-	if t.indexSets[k] == 0 || k.set == "" {
+	if t.indexSets[k] == 0 {
 		delete(t.indexSets, k)
 	}
 }
@@ -127,7 +152,7 @@ func (t *Totals) append(dst []byte) []byte {
 }
 
 func (s *Store) readTotals() (*Totals, error) {
-	t := &Totals{Types: map[string]TypeCount{}, indexSets: map[indexSetKey]int{}}
+	t := newTotals()
 	value, err := s.backend.Get(totalsKey)
 	if err != nil || value == nil {
 		return t, err

@@ -4,7 +4,7 @@
  * What is in it: placements in the order of the log, each member at a version of its own; promises and stamps; the fence;
  * quorums of S and S'; activations that write back, write and read; filling, refilling after lost memory, shrinking sets;
  * learners; aborted and retargeted steps; copies that are dropped. The stage copy is left out: its quorums are those of
- * stable, and what is pulled in it counts for nothing.
+ * stable, and what is pulled in it counts for nothing. With SPOOLS, a bulk copy may be ingested at any later time.
  *
  * How: a request that was sent stays sent. Each member may take it at any time, late, again, or never, and its answer
  * counts at once or never; so loss, doubling, delay and reordering need no channel. Owners are not modelled: anybody may
@@ -82,6 +82,9 @@ byte got[M];		/* who has answered its pulls in the present session */
 byte ses[M];		/* the session: the step, or REFILL */
 byte fil[M];		/* the step it has filled last, 0: none */
 bool lost[M];		/* it lost its memory and has not refilled */
+#ifdef SPOOLS
+byte spooled[M];	/* stamp of the copy that waits for its ingestion, 0: none */
+#endif
 
 /* ---- activations ---- */
 byte ph[K];		/* phase */
@@ -141,9 +144,16 @@ byte seen;		/* the longest state that was answered */
 #define received(r, v)	filled(r, v)
 #endif
 
+/* Go: core.copies.isReserved, core.receiver.filledKey, core.replica.mayLearn, core.receiver.needsReservedKey */
+#if defined(SPOOLS) && !defined(NO_RESERVATION)
+#define unreserved(r)	(spooled[r] == 0)
+#else
+#define unreserved(r)	true
+#endif
+
 /* counts says whether r may answer a request of version v. */
 /* Go: core.replica.admit, core.receiver.filledKey */
-#define counts(r, v)	((has(S[v], r) && holds(r)) || (joins(r, v) && received(r, v)))
+#define counts(r, v)	(unreserved(r) && ((has(S[v], r) && holds(r)) || (joins(r, v) && received(r, v))))
 
 /* The code fences each key by itself, and parks a request until it has its version. */
 /* Go: core.replica.admit, core.cluster.fence, core.Core.receive */
@@ -485,6 +495,11 @@ inline pull(r, q, v) {
 	fi
 }
 
+/* spool takes the copy of one source, at any version. ingest puts it in the place of whatever r has by then. */
+/* Go: core.copies.reserve, core.copies.releaseSpool */
+inline spool(r, q) { spooled[r] = st[q] }
+inline ingest(r) { st[r] = spooled[r]; prom[r] = st[r] / 2; spooled[r] = 0 }
+
 /* ---- the log ---- */
 #if M == 4
 #define each(f)		(f(0) && f(1) && f(2) && f(3))
@@ -524,6 +539,9 @@ inline crash(r) {
 	place(S[head], N[head], T[head]);
 	lost[r] = has(S[head], r);
 	prom[r] = 0; st[r] = 0; got[r] = 0; ses[r] = 0; fil[r] = 0;
+#ifdef SPOOLS
+	spooled[r] = 0;
+#endif
 	ver[r] = head
 }
 
@@ -613,7 +631,8 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #define learns(a, r, v)	(!filled(r, v) && bound(a, r))
 #endif
 /* Go: core.replica.accept, core.replica.mayLearn */
-#define canLearn(a, w, r, v) (has(sent[2*a+w], v) && joins(r, v) && current(r, v) && newer(a, w, r) && learns(a, r, v))
+#define canLearn(a, w, r, v) (has(sent[2*a+w], v) && joins(r, v) && current(r, v) && newer(a, w, r) && learns(a, r, v) && \
+	unreserved(r))
 /* Go: core.owner.executed, core.owner.flush */
 #define canRead(a)	(ph[a] == ACTIVE && has(READERS, a) && !red[a])
 /* Go: core.replica.confirm */
@@ -625,8 +644,14 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 /* Go: core.owner.renew, core.cluster.enter */
 #define canGoOn(a, v)	(ph[a] != IDLE && ph[a] != OVER && av[a] < (v) && (v) <= head)
 /* Go: core.source.diffRanges, core.receiver.rangesDiffed, core.receiver.keyPulled */
-#define canPull(r, q, v) (ver[r] <= (v) && (v) <= head && fills(r, v) && source(q, v) && answers(q, r, v) && \
+#define canPull(r, q, v) (ver[r] <= (v) && (v) <= head && fills(r, v) && source(q, v) && answers(q, r, v) && unreserved(r) && \
 	!(ver[r] == (v) && ses[r] == session(r, v) && has(got[r], q)))
+
+/* It has nothing of the key, and does not count for it. Early copies begin before the step. */
+/* Go: core.receiver.isNew, core.copies.mayReserve */
+#define canSpool(r, q)	(spooled[r] == 0 && st[q] != 0 && st[r] == 0 && prom[r] == 0 && !counts(r, ver[r]))
+/* Go: core.spool.seal, core.spool.written */
+#define canIngest(r)	(spooled[r] != 0)
 
 /* Go: core.sweep.sweepCopy, core.handover.completeIfAcked */
 #ifdef DROPS
@@ -670,6 +695,8 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #define learnV(a, w, r, v) :: canLearn(a, w, r, v) -> pick(a, w, r, 0, v)
 #define pullV(r, q, v)	:: canPull(r, q, v) -> pick(0, 0, r, q, v)
 #define dropV(r, v)	:: d_step { canDrop(r, v) -> drop(r, v) }
+#define spoolQ(r, q)	:: d_step { canSpool(r, q) -> spool(r, q) }
+#define ingestR(r)	:: d_step { canIngest(r) -> ingest(r) }
 #define crashR(r)	:: d_step { canCrash(r) -> crash(r) }
 
 #define beginA(a)	eachV2(beginV, a)
@@ -767,6 +794,10 @@ end:	do
 		d_step { pull(r, q, v); unpick() }
 	   }
 	eachR(dropR)
+#ifdef SPOOLS
+	eachPair(spoolQ)
+	eachR(ingestR)
+#endif
 	/* the log */
 	:: d_step { head + 1 < V && canStep(R1) -> place(S[head], R1, head + 1) }
 	:: d_step { head + 1 < V && canStep(R2) -> place(S[head], R2, head + 1) }

@@ -38,9 +38,10 @@ type trial struct {
 	wake           chan struct{}                // capacity 1
 	programsDiffer atomic.Bool
 	began          time.Time
-	passed         chan struct{}               // closed when all own copies were tried once
-	passedPeers    chan struct{}               // closed when those of other members were tried too
-	result         atomic.Pointer[trialResult] // nil until then
+	passed         chan struct{}                   // closed when all own copies were tried once
+	passedPeers    chan struct{}                   // closed when those of other members were tried too
+	result         atomic.Pointer[trialResult]     // nil until then
+	spooled        [protocol.Shards][]protocol.Key // see NoteSpooled
 
 	mu        sync.Mutex
 	written   map[protocol.Key]bool // copies to try
@@ -81,6 +82,24 @@ func newTrial(k *clusterView) *trial {
 
 // NoteWrites schedules the trial of those copies among puts that may bring a new finding.
 func (t *trial) NoteWrites(puts []protocol.Put) {
+	t.selectWrites(puts, t.noteWritten)
+}
+
+// NoteSpooled is like NoteWrites, for copies that cannot be read until NoteIngested.
+func (t *trial) NoteSpooled(shard int, puts []protocol.Put) {
+	t.selectWrites(puts, func(k protocol.Key) { t.spooled[shard] = append(t.spooled[shard], k) })
+}
+
+// NoteIngested schedules the trials that NoteSpooled has selected. One goroutine must call both.
+func (t *trial) NoteIngested(shard int) {
+	for _, k := range t.spooled[shard] {
+		t.noteWritten(k)
+	}
+	t.spooled[shard] = nil
+}
+
+// selectWrites calls note for those copies among puts that may bring a new finding.
+func (t *trial) selectWrites(puts []protocol.Put, note func(protocol.Key)) {
 	if !t.isOpen() || len(t.types()) == 0 { // the first pass comes after Start
 		return
 	}
@@ -94,7 +113,7 @@ func (t *trial) NoteWrites(puts []protocol.Put) {
 		// The put of a large copy may lack the page with its schema version.
 		mayBeOld := d.SchemaVersion > 0 && (p.Full && d.IsOldCopy(p.Pages) || !p.Full && t.programsDiffer.Load())
 		if mayBeOld || hasNewEntries && len(d.Indexes()) > 0 {
-			t.noteWritten(p.Key)
+			note(p.Key)
 		}
 	}
 }

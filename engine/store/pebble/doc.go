@@ -12,8 +12,8 @@
 //     If the disk has also lost synced writes from that second, nothing can detect it.
 //   - Both are checked with the database opened read-only, so a damaged one stays as it is.
 //
-// The batch of a bulk copy is written as tables, which are ingested together with its number. So it is as
-// atomic and durable as any other write, and its loss is detected in the same way.
+// A bulk copy is written as tables in advance. They are ingested together with the number of a write. So
+// that is as atomic and durable as any other write, and its loss is detected in the same way.
 //
 // A corrupt block of a table is found only when it is read. That read fails, and so does everything
 // after it. The damage is recorded in HIGH-WATER, so that the directory is not opened again.

@@ -1,25 +1,15 @@
 package pebble
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"maps"
 	"math"
-	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
-	"github.com/cockroachdb/pebble/v2/sstable"
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"chainmail/engine/store"
 )
-
-// incomingPrefix begins the name of a table that has not been ingested yet.
-const incomingPrefix = "incoming-"
 
 // writerState is what a write must know about earlier ones. Only the write that is beginning uses it.
 type writerState struct {
@@ -30,33 +20,30 @@ type writerState struct {
 	isTruncated bool // Close reads it after the last write
 }
 
-// ingest has the same effect as commit, but bypasses the WAL and the memtable. It writes a table for
-// each span, and adds all of them to the database at once. A table that overlaps no other goes to
-// the last level, so its records are written only once.
+// ingest has the same effect as commit, and also adds the records of finished tables. It bypasses the WAL
+// and the memtable. A table that overlaps no other goes to the last level, so its records are written
+// only once.
 //
 // An ingested record replaces any other version. So all earlier writes must have been applied.
-func (b *Backend) ingest(ops []store.Op, count writeCount) error {
-	spans := map[store.Span][]store.Op{}
+func (b *Backend) ingest(ops []store.Op, finished []store.Tables, count writeCount) error {
+	own := b.newTables()
 	for _, op := range ops {
-		span := store.SpanOf(op.Key)
-		spans[span] = append(spans[span], op)
-	}
-	var paths []string
-	addTable := func(fill func(*sstable.Writer) error) error {
-		name := fmt.Sprintf("%s%d-%d.sst", incomingPrefix, count.latest, len(paths))
-		path := b.files.PathJoin(b.cfg.Dir, name)
-		paths = append(paths, path)
-		return b.writeTable(path, fill)
-	}
-	for _, span := range slices.Sorted(maps.Keys(spans)) {
-		if err := addTable(func(w *sstable.Writer) error { return writeSorted(w, spans[span]) }); err != nil {
+		if err := own.add(op); err != nil {
 			return err
 		}
 	}
 	// Only the MANIFEST records an ingestion, and Pebble ignores a damaged end of that file. The
 	// count must vanish with the records, or nothing would show that they are missing.
-	if err := addTable(func(w *sstable.Writer) error { return w.Merge(writeCountKey, count.encode()) }); err != nil {
+	last, err := own.tableFor(writeCountKey)
+	if err != nil {
 		return err
+	}
+	if err := errors.Join(last.Merge(writeCountKey, count.encode()), own.finish()); err != nil {
+		return err
+	}
+	paths := own.paths
+	for _, t := range finished {
+		paths = append(paths, t.(*tables).paths...)
 	}
 	// Ingest would flush the memtable itself, but would wait forever if that fails.
 	if err := b.flushMemTable(); err != nil {
@@ -86,39 +73,6 @@ func (b *Backend) compactIndexes() {
 		w.compacted = w.ingested
 		b.users.Go(func() { b.reclaimer.compact(b.ctx, b.db, store.FirstIndexKey, b.reserve/4) })
 	}
-}
-
-// writeTable creates a table with the records that fill adds, and syncs it.
-func (b *Backend) writeTable(path string, fill func(*sstable.Writer) error) error {
-	file, err := b.files.Create(path, vfs.WriteCategoryUnspecified)
-	if err != nil {
-		return err
-	}
-	o := b.options()
-	o.EnsureDefaults()
-	// The options of the last level would mark deletes as obsolete, so that reads ignore them.
-	format := o.MakeWriterOptions(0, b.db.TableFormat())
-	w := sstable.NewWriter(objstorageprovider.NewFileWritable(file), format)
-	return errors.Join(fill(w), w.Close())
-}
-
-// writeSorted sorts ops, and adds the last one of each key to a table.
-func writeSorted(w *sstable.Writer, ops []store.Op) error {
-	slices.SortStableFunc(ops, func(x, y store.Op) int { return bytes.Compare(x.Key, y.Key) })
-	for i, op := range ops {
-		var err error
-		switch isReplaced := i+1 < len(ops) && bytes.Equal(op.Key, ops[i+1].Key); {
-		case isReplaced:
-		case op.Value == nil:
-			err = w.Delete(op.Key)
-		default:
-			err = w.Set(op.Key, op.Value)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // flushMemTable moves the earlier writes into tables. Ingest would do so itself, because each write

@@ -32,13 +32,16 @@ func bulkPuts(want storetest.Model, n int) (puts []protocol.Put) {
 	data := make([]byte, 1<<10)
 	for i := range n {
 		random.Read(data)
-		p := want.Put(storetest.Copy(fmt.Sprint(i), string(data), 2))
-		p.IsBulk = true
-		puts = append(puts, p)
+		puts = append(puts, want.Put(storetest.Copy(fmt.Sprint("bulk", i), string(data), 2)))
 	}
 	slices.SortFunc(puts, func(a, b protocol.Put) int { return cmp.Compare(a.Key.Token(), b.Key.Token()) })
 	return puts
 }
+
+// keysForTables is a number of bulkPuts that is too large for an ordinary write.
+const keysForTables = 250
+
+func ingest(s *store.Store, puts []protocol.Put) error { return storetest.Ingest(s, puts, 100) }
 
 // ingestion is the outcome of ingestWith.
 type ingestion struct {
@@ -46,8 +49,8 @@ type ingestion struct {
 	err           error
 }
 
-// ingestWith makes an ordinary write, and then ingests a batch that overwrites it. It calls inject before
-// each change of a file during the ingestion.
+// ingestWith makes an ordinary write, and then ingests a spool. It calls inject before each change of a
+// file during the work on that.
 func ingestWith(t *testing.T, disk vfs.FS, inject func(errorfs.Op) error) ingestion {
 	var isIngesting atomic.Bool
 	p := &place{dir: "copies", files: errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -61,7 +64,7 @@ func ingestWith(t *testing.T, disk vfs.FS, inject func(errorfs.Op) error) ingest
 	check(t, write(t, s, x.before, 0, 10))
 	x.after = maps.Clone(x.before)
 	isIngesting.Store(true)
-	x.err = s.Apply(t.Context(), bulkPuts(x.after, 20), nil)
+	x.err = ingest(s, bulkPuts(x.after, keysForTables))
 	isIngesting.Store(false)
 	check(t, s.Close())
 	return x
@@ -163,7 +166,7 @@ func TestVanishedIngestionIsDetected(t *testing.T) {
 			synctest.Wait()
 			before := contents(t, p.dir)
 			want := storetest.Model{}
-			check(t, s.Apply(t.Context(), bulkPuts(want, 20), nil), write(t, s, want, 20, laterKeys))
+			check(t, ingest(s, bulkPuts(want, keysForTables)), write(t, s, want, 20, laterKeys))
 			synctest.Wait()
 			files := maps.Clone(before) // with the tables that a compaction has removed since
 			maps.Copy(files, contents(t, p.dir))
@@ -186,7 +189,7 @@ func TestBulkCopyIsWrittenOnce(t *testing.T) {
 		s := p.must(t)
 		want := storetest.Model{}
 		for puts := range slices.Chunk(bulkPuts(want, 4000), 500) {
-			check(t, s.Apply(t.Context(), puts, nil), s.Apply(t.Context(), nil, &protocol.Placement{}))
+			check(t, ingest(s, puts), s.Apply(t.Context(), nil, &protocol.Placement{}))
 			synctest.Wait()
 		}
 		total := p.backend.db.Metrics().Total() // counts the WAL and ingestions as flushed
@@ -203,10 +206,10 @@ func TestReclaimWaitsForDeletes(t *testing.T) {
 		p := &place{dir: "copies", files: vfs.NewMem(), memory: 16 << 20}
 		s := p.must(t)
 		held := storetest.Model{}
-		check(t, s.Apply(t.Context(), bulkPuts(held, 2000), nil))
+		check(t, ingest(s, bulkPuts(held, 2000)))
 		time.Sleep(time.Minute)
 		for i := range 1500 {
-			key := protocol.Key{Type: "kv", Name: fmt.Sprint(i)}
+			key := protocol.Key{Type: "kv", Name: fmt.Sprint("bulk", i)}
 			check(t, s.Apply(t.Context(), []protocol.Put{held.Put(protocol.StoredCopy{Key: key})}, nil))
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -224,9 +227,9 @@ func TestIngestedIndexesReachTheLastLevel(t *testing.T) {
 		p := &place{dir: "copies", files: vfs.NewMem()}
 		s := p.must(t)
 		want := storetest.Model{}
-		const keys = 2000
-		for puts := range slices.Chunk(bulkPuts(want, keys), 100) {
-			check(t, s.Apply(t.Context(), puts, nil))
+		const keys = 20 * keysForTables
+		for puts := range slices.Chunk(bulkPuts(want, keys), keysForTables) {
+			check(t, ingest(s, puts))
 			synctest.Wait()
 		}
 		levels, err := p.backend.db.SSTables(pebble.WithProperties())

@@ -57,6 +57,7 @@ type Backend struct {
 	reserve   uint64 // see store.Space.ReserveBytes
 	reclaimer reclaimer
 	writer    writerState
+	incoming  incoming
 
 	ctx  context.Context // ends with Close or with the first failure, which is its cause
 	fail context.CancelCauseFunc
@@ -371,12 +372,12 @@ func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
 // all earlier ones.
 func (b *Backend) BeginWrite(ctx context.Context, changes *store.Batch) (awaitSync func() error, err error) {
 	// The caller reuses changes as soon as BeginWrite returns, while the write may go on.
-	ops, isBulk, liveBytes := changes.Ops, changes.IsBulk, changes.LiveBytes
+	ops, tables, liveBytes := changes.Ops, changes.Tables, changes.LiveBytes
 	count := b.mark.next()
 	results := make(chan error, 2) // nil once the batch has its place, and then the result of the write
 	b.start(func() (err error) {
-		if isBulk {
-			err = b.ingest(ops, count)
+		if len(tables) > 0 {
+			err = b.ingest(ops, tables, count)
 			// An ingestion has its place in the order of writes only once it is complete.
 			results <- err
 		} else {
@@ -590,6 +591,9 @@ func (b *Backend) Close() error {
 
 func (b *Backend) release() (err error) {
 	b.users.Wait()
+	if b.incoming.closeAll() {
+		b.removeIncoming() // otherwise the next Open does it
+	}
 	if b.db != nil {
 		err = cmp.Or(b.db.Close(), b.files.Err())
 	}

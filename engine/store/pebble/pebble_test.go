@@ -495,34 +495,40 @@ func TestWriteThatOutlivesItsContextLeavesTheStoreUsable(t *testing.T) {
 }
 
 // A write begins while the previous one waits for its sync. Neither counts before its own sync, and the store
-// opens with both afterwards, also if the second one is ingested.
+// opens with both afterwards.
 func TestWriteBeginsDuringSync(t *testing.T) {
-	for _, isBulk := range []bool{false, true} {
-		testenv.VirtualTime(t, func(t *testing.T) {
-			var isSlow atomic.Bool
-			p := &place{dir: "copies", files: errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
-				if op.Kind == errorfs.OpFileSyncData && strings.HasSuffix(op.Path, ".log") && isSlow.Swap(false) {
-					time.Sleep(time.Second)
-				}
-				return nil
-			}))}
-			s, want := p.must(t), storetest.Model{}
-			isSlow.Store(!isBulk) // Pebble would wait for the sync under a mutex, which stops virtual time
-			var finishes []func() error
-			for i := range 2 {
-				put := want.Put(storetest.Copy(fmt.Sprint(i), "value", 1))
-				put.IsBulk = isBulk && i == 1
-				finish, err := s.Begin(t.Context(), []protocol.Put{put}, nil)
-				check(t, err)
-				finishes = append(finishes, finish)
-				synctest.Wait()
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var isSlow atomic.Bool
+		p := &place{dir: "copies", files: errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpFileSyncData && strings.HasSuffix(op.Path, ".log") && isSlow.Swap(false) {
+				time.Sleep(time.Second)
 			}
-			if durable := p.backend.mark.latest; s.Totals().Copies != 0 || !isBulk && durable != 1 {
-				t.Errorf("got %d copies and the mark %d during the sync, want 0 and that of Open", s.Totals().Copies, durable)
-			}
-			check(t, finishes[0](), finishes[1](), s.Close())
-			s = p.must(t)
-			check(t, want.Diff(s), s.Close())
-		})
-	}
+			return nil
+		}))}
+		s, want := p.must(t), storetest.Model{}
+		isSlow.Store(true)
+		var finishes []func() error
+		for i := range 2 {
+			finish, err := s.Begin(t.Context(), []protocol.Put{want.Put(storetest.Copy(fmt.Sprint(i), "value", 1))}, nil)
+			check(t, err)
+			finishes = append(finishes, finish)
+			synctest.Wait()
+		}
+		if durable := p.backend.mark.latest; s.Totals().Copies != 0 || durable != 1 {
+			t.Errorf("got %d copies and the mark %d during the sync, want 0 and that of Open", s.Totals().Copies, durable)
+		}
+		check(t, finishes[0](), finishes[1](), s.Close())
+		s = p.must(t)
+		check(t, want.Diff(s), s.Close())
+	})
+}
+
+// The write finishes last, and must not take the ingested copies out of the totals.
+func TestIngestionOvertakesAWrite(t *testing.T) {
+	p := &place{dir: "copies", files: vfs.NewMem()}
+	s, want := p.must(t), storetest.Model{}
+	finish, err := s.Begin(t.Context(), []protocol.Put{want.Put(storetest.Copy("a", "value", 1))}, nil)
+	check(t, err, ingest(s, bulkPuts(want, keysForTables)), finish(), want.Diff(s), s.Close())
+	s = p.must(t)
+	check(t, want.Diff(s), s.Close())
 }

@@ -513,7 +513,9 @@ func (c *checks) bounded(h *host, m protocol.Message) {
 	maxEntries := cmp.Or(z.PullEntries, 64)
 	maxBytes := cmp.Or(z.PullBytes, 256<<10)
 	switch b := m.Body.(type) {
-	case *protocol.RangesCopied:
+	case *protocol.RangesCopied: // it has up to three times the bytes, and then the other copies of its last token
+		maxEntries = len(b.Entries)
+		maxBytes *= 4
 	case *protocol.RangesDiffed:
 		if !b.Done && b.Code == protocol.CodeOK {
 			c.s.reach("pull-cut")

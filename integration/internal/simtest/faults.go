@@ -15,7 +15,7 @@ var faultKinds = []string{
 	"abort", "ambush", "apart", "backlog", "behind", "belief", "blind", "bloc", "clog", "crash", "cut", "dead", "delay",
 	"double", "echo", "exile", "flip-disk", "flip-page", "gone", "hold", "isolation", "lacking-type", "late-shard",
 	"log-double", "log-late", "log-lost", "log-skip", "loss", "lost", "mark", "outage", "pause", "put-back",
-	"read-error", "recount", "release", "sharp", "stage-clog", "stage-wipe", "stall", "stalled-call",
+	"read-error", "recount", "release", "sharp", "stage-clog", "stage-wipe", "slow-spool", "stall", "stalled-call",
 	"stalled-owner", "stalled-refill", "stalled-repeat", "torn", "twin", "unsynced", "wipe",
 }
 
@@ -27,7 +27,7 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 var reachKinds = []string{
 	"cold-read", "early-answer", "early-copy", "empty-bulk-copy", "equal-sum", "evicted", "expired", "farewell",
 	"fetch-cut", "floor-restored", "handed-over", "inapplicable", "inapplicable-repeat", "later-write", "left",
-	"load", "local-read", "orphan-kept", "overload", "passed-on", "pull-cut", "snapshot", "stale-bulk-copy",
+	"load", "ingestion", "local-read", "orphan-kept", "overload", "passed-on", "pull-cut", "snapshot", "stale-bulk-copy",
 	"stored-unfilled", "together", "too-large", "watched",
 }
 

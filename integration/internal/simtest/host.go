@@ -445,6 +445,12 @@ func (h *host) do(e core.Effect) {
 		})
 	case *core.Load:
 		h.load(e)
+	case *core.Spool:
+		h.spool(e)
+	case *core.Ingest:
+		h.ingest(e)
+	case *core.Resume:
+		h.later(againAfter, func() { h.step(e) })
 	case *core.Report:
 		s.log.report(h, e)
 	case *core.WantPlacement:

@@ -336,7 +336,7 @@ func (o *Options) bounds(r optionRand) {
 			OfferEntries: 1 + r.IntN(6), OfferBytes: 1 + r.IntN(4000),
 			BatchMessages: 1 + r.IntN(6), BatchBytes: 1 + r.IntN(2000), Walk: 1 + r.IntN(1+r.IntN(200)),
 		}
-		o.Cluster.Sizes.BulkBatchBytes = 2 * o.Cluster.Sizes.PullBytes
+		o.Cluster.Sizes.SpoolBytes = 2 * o.Cluster.Sizes.PullBytes
 	}
 }
 

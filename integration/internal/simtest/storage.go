@@ -16,8 +16,9 @@ import (
 type storage struct {
 	*store.Store
 	h        *host
-	stepping bool           // a core is being stepped; the reads of the checks never fail
-	unsaved  []protocol.Put // without a durable disk: changes that are written at the next tick
+	stepping bool                            // a core is being stepped; the reads of the checks never fail
+	unsaved  []protocol.Put                  // without a durable disk: changes that are written at the next tick
+	spooled  [protocol.Shards][]protocol.Put // see spool.go
 }
 
 var errRead = errors.New("injected read error")

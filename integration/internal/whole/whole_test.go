@@ -37,13 +37,19 @@ var gateSeeds = []uint64{1, 19, ingestingSeed, 70, 104, 108}
 // ingestingSeed lets durable members join a ring with keys.
 const ingestingSeed = 25
 
+// ingestedBytes is the size of its states. A spool with less becomes an ordinary write.
+const ingestedBytes = 256 << 10
+
 func TestWhole(t *testing.T) {
 	testenv.SkipIfShort(t)
 	run := func(seed uint64) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := NewScript(seed)
 			s.Rest = cmp.Or(*rest, s.Rest)
-			s.MustIngest = seed == ingestingSeed
+			if seed == ingestingSeed {
+				s.MustIngest = true
+				s.Type.Body = ingestedBytes
+			}
 			runScript(t, s)
 		})
 	}

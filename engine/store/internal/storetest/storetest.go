@@ -2,9 +2,11 @@
 package storetest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -53,7 +55,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Open) {
 		f    func(*testing.T, Open)
 	}{
 		{"identity", identity}, {"cluster", cluster}, {"placement", placementIsKept}, {"changes", changes},
-		{"sizes", sizes}, {"archive", archive}, {"drained", drained}, {"closed", closed},
+		{"sizes", sizes}, {"spools", spools}, {"archive", archive}, {"drained", drained}, {"closed", closed},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.f(t, fresh(t)) })
 	}
@@ -166,7 +168,6 @@ func placementIsKept(t *testing.T, open Open) {
 }
 
 // changes tests that random writes can be read back, both at once and after the store is reopened.
-// Writes in bulk must have the same effect as others.
 func changes(t *testing.T, open Open) {
 	s, _ := open.Must(t)
 	want := Model{}
@@ -175,7 +176,6 @@ func changes(t *testing.T, open Open) {
 		puts := want.RandomPuts(r, round+1)
 		if round%5 >= 3 { // two in a row, in which some keys change twice
 			puts = append(puts, want.RandomPuts(r, round+1)...)
-			puts[0].IsBulk = true
 		}
 		puts[0].Seq = round + 1
 		apply(t, s, puts...)
@@ -204,7 +204,6 @@ func sizes(t *testing.T, open Open) {
 		for i := range 600 {
 			puts = append(puts, want.Put(Copy(fmt.Sprint("key", i), fmt.Sprint(round, i), round+1)))
 		}
-		puts[0].IsBulk = round == 1
 		large := Copy(strings.Repeat("\x01", 512), strings.Repeat("\x00\xff'\\", 1<<18), round+1)
 		large.Pages = append(large.Pages, Page(strings.Repeat("w", 200), "", large.Meta.Stamp))
 		apply(t, s, append(puts, want.Put(large))...)
@@ -212,6 +211,58 @@ func sizes(t *testing.T, open Open) {
 	s, _ = again(t, open, s)
 	if err := want.Diff(s); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Ingest adds new copies to a store with one shard as a bulk copy does, in parts of the given length.
+func Ingest(s *store.Store, puts []protocol.Put, length int) error {
+	return cmp.Or(Spool(s, puts, length), s.Ingest(context.Background(), []int{0}))
+}
+
+// Spool is like Ingest, but ends when the spool is sealed.
+func Spool(s *store.Store, puts []protocol.Put, length int) error {
+	slices.SortStableFunc(puts, func(a, b protocol.Put) int { return cmp.Compare(a.Key.Token(), b.Key.Token()) })
+	for part := range slices.Chunk(puts, length) {
+		if _, err := s.Spool(context.Background(), 0, part, func() {}); err != nil {
+			return err
+		}
+	}
+	_, err := s.Seal(context.Background(), 0, func() {})
+	return err
+}
+
+// spools tests that a small and a large spool have the same effect as writes, and none before their
+// ingestion. Other writes go on meanwhile.
+func spools(t *testing.T, open Open) {
+	s, _ := open.Must(t)
+	want := Model{}
+	r := rand.New(rand.NewPCG(1, 2))
+	for round, copies := range []int{3, 100} {
+		spooled := Model{}
+		var puts []protocol.Put
+		for i := range copies {
+			c := Copy(fmt.Sprint(round, "/", i), "", 1)
+			c.Pages = randomPages(r, protocol.Pages{}, c.Meta.Stamp)
+			puts = append(puts, spooled.Put(c))
+		}
+		if err := Spool(s, puts, 7); err != nil {
+			t.Fatal(err)
+		}
+		apply(t, s, want.RandomPuts(r, uint64(round+1))...)
+		if err := want.Diff(s); err != nil {
+			t.Fatalf("with %d spooled copies: %v", copies, err)
+		}
+		maps.Copy(want, spooled)
+		if err := cmp.Or(s.Ingest(context.Background(), []int{0}), want.Diff(s)); err != nil {
+			t.Fatalf("with %d ingested copies: %v", copies, err)
+		}
+	}
+	if err := Spool(s, []protocol.Put{Model{}.Put(Copy("unused", strings.Repeat("x", 300<<10), 1))}, 1); err != nil {
+		t.Fatal(err)
+	}
+	s, _ = again(t, open, s)
+	if err := want.Diff(s); err != nil {
+		t.Fatalf("after a restart: %v", err)
 	}
 }
 
