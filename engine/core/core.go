@@ -125,6 +125,9 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 		c.env.isResuming = false
 		c.receiver.tick()
 		c.source.answerWaiting()
+		if c.cluster.registered() {
+			c.sweep.compare()
+		}
 	case *Spooled:
 		c.copies.spool.written(in)
 		c.receiver.tick()

@@ -42,7 +42,8 @@
 //	pull, session, filled       which ranges a member needs, and when it has them
 //	bulk, bulksource            the first copy of a range, from any one replica
 //	bulkstore, spool            how that is stored, past the cache
-//	digests, fetch, source      the comparison with a read quorum, and what has changed since
+//	diff, digests, source       the comparison with a read quorum
+//	fetch                       gets the states that have changed since the bulk copy
 //	single                      pulls a key for which a call waits
 //	sweep, compare, expedite    finds the copies that other members lack, or that are no longer needed
 //	offer, offerstream          pushes those copies

@@ -44,8 +44,8 @@ func (s *solo) finalAnswer(f *session, from string, entries ...protocol.SentCopy
 	s.t.Helper()
 	f.bulk.missing = nil
 	for range 1000 {
-		if src := f.sources[from]; src.diffPull.isOpen() {
-			return &protocol.RangesDiffed{PullID: pullID(f.mode, f.id, src.diffPull.seq), Done: true, Entries: entries}
+		if open := f.sources[from].diff.inFlight.open; len(open) > 0 {
+			return &protocol.RangesDiffed{PullID: pullID(f.mode, f.id, open[0].seq), Done: true, Entries: entries}
 		}
 		s.pass(20 * ms)
 		s.answerLossChecks() // so earlier pulls are lost

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"chainmail/engine/protocol"
-	"chainmail/ring"
 )
 
 // A session begins with a bulk copy. It transfers the copies of each range that this member lacks,
@@ -44,7 +43,7 @@ type bulkCopy struct {
 	isStoring bool
 
 	// leftovers are the ranges in which this member may still have copies from before the change.
-	// Nothing is pulled until discardLeftovers has dropped them. It resumes at discarded.
+	// Nothing is pulled until discardLeftovers has dropped them. It resumes at discarded, in the first.
 	leftovers []assignedRange
 	discarded protocol.Position
 }
@@ -124,20 +123,39 @@ func (r *receiver) discardLeftovers(b *bulkCopy) bool {
 	if r.throttled { // leave the store to compactions
 		budget = budget/slowDiscardDivisor + 1
 	}
-	next, done := rangeWalk{
-		from: b.discarded, to: lastToken, budget: budget,
+	end := r.env.cost + budget
+	for n := budget * lookupsPerVisit; n > 0 && r.env.cost < end && len(b.leftovers) > 0; n-- {
+		if r.discardRange(b, &b.leftovers[0], end-r.env.cost) {
+			b.leftovers = b.leftovers[1:]
+			b.discarded = protocol.Position{}
+		}
+	}
+	if len(b.leftovers) > 0 && !r.throttled {
+		r.env.resume()
+	}
+	return len(b.leftovers) == 0
+}
+
+// discardRange drops the next leftovers in x, and reports whether it has reached its end. Most ranges have
+// none, which their sums show without a read.
+func (r *receiver) discardRange(b *bulkCopy, x *assignedRange, budget int) (done bool) {
+	if b.discarded == (protocol.Position{}) {
+		buckets := sumReader{cluster: r.cluster, copies: r.copies}
+		if own, isKnown := buckets.sum(x.TokenRange, x.counts); r.copies.sums.isBuilt && isKnown && own.copies == 0 {
+			return true
+		}
+		b.discarded = startOf(x.First)
+	}
+	b.discarded, done = rangeWalk{
+		from: b.discarded, to: x.Last, budget: budget,
 		selects: func(p *location) bool { return !p.inBase }, // quorums rely on the copies of a member of S
 		visit: func(e *protocol.Entry, _ *location) bool {
-			if hasToken(b.leftovers, r.cluster.placement.countsOf(e.Key.Type), ring.Token(e.At)) {
+			if r.cluster.placement.countsOf(e.Key.Type) == x.counts {
 				r.handover.drop(r.copies.slotOf(e))
 			}
 			return true
 		},
 	}.run(r.cluster, r.copies)
-	b.discarded = next
-	if done {
-		b.leftovers = nil
-	}
 	return done
 }
 
@@ -328,18 +346,12 @@ func (r *receiver) rangesCopied(m *protocol.Message, b *protocol.RangesCopied) {
 	if id.Mode == protocol.PullCopy {
 		id.Session = r.step.id // it may have been asked for in an earlier step; see inheritBulkPulls
 	}
-	f, src := r.acceptAnswer(m.From, id, copying)
+	f, src := r.acceptAnswer(m.From, id, func(src *sourceState) bool { return src.bulkPull.accept(id.Seq) })
 	if f == nil || !r.checkAnswer(src, b.Code, b.Entries) {
 		return
 	}
 	f.bulk.copied(src.ranges, b, m.Delay)
 	r.tick()
-}
-
-// hasToken reports whether one of the sorted ranges has the token t and the replica counts w.
-func hasToken(ranges []assignedRange, w replicaCounts, t ring.Token) bool {
-	_, isFound := slices.BinarySearchFunc(ranges, t, func(x assignedRange, t ring.Token) int { return x.compare(w, t) })
-	return isFound
 }
 
 // copied buffers the copies of an answer, and marks the part of the asked ranges that it covers as copied.

@@ -76,6 +76,7 @@ func (c *rangeComparison) advance() (done bool) {
 	if c.mayBeginBatch() {
 		c.beginBatch()
 		c.finishBatches()
+		c.env.resume() // the next batch need not wait for a tick
 	}
 	return c.table == len(c.copies.sums.tables) && len(c.batches) == 0
 }

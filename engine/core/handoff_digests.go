@@ -38,17 +38,16 @@ func needs(p *location, source, to string, mode protocol.PullMode) bool {
 }
 
 // digests returns this member's range digests for the next pull from src, so that the source can
-// skip the ranges that are equal. They begin at the token of src.from, and the pull asks for no more
-// than they cover.
-func (r *receiver) digests(f *session, src *sourceState) (out []protocol.Digest) {
+// skip the ranges that are equal. They cover the beginning of a part, and the pull asks for no more.
+func (r *receiver) digests(f *session, src *sourceState, part diffPart) (out []protocol.Digest) {
 	sizes := &r.env.cfg.Sizes
 	reader := sumReader{cluster: r.cluster, copies: r.copies, budget: sizes.PullScan}
 	isNeeded := func(p *location) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) }
 	// Digests beyond the end of the answer are wasted. So send about twice as many as the source's
 	// last answer has reached.
-	maxDigests := cmp.Or(2*src.stride, sizes.PullEntries)
-	for from := ring.Token(src.from.At); reader.budget > 0 && len(out) < maxDigests; reader.budget-- {
-		tokens := protocol.TokenRange{First: from, Last: lastToken}
+	maxDigests := cmp.Or(2*src.diff.stride, sizes.PullEntries)
+	for from := ring.Token(part.from.At); reader.budget > 0 && len(out) < maxDigests; reader.budget-- {
+		tokens := protocol.TokenRange{First: from, Last: part.last}
 		for _, table := range r.copies.sums.tables {
 			tokens = table.limit(tokens, sizes.copiesPerDigest())
 		}
@@ -60,10 +59,11 @@ func (r *receiver) digests(f *session, src *sourceState) (out []protocol.Digest)
 		} else {
 			out = append(out, protocol.Digest{TokenRange: tokens, Sum: own.sum})
 		}
-		if tokens.Last == lastToken {
+		if tokens.Last == part.last {
 			break
 		}
 		from = tokens.Last + 1
 	}
+	r.env.cost += len(out) / lookupsPerVisit
 	return out
 }

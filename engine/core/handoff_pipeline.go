@@ -96,11 +96,17 @@ func (p *pipeline[T]) takeLost(c *cluster) (lost []T) {
 	return lost
 }
 
-// takeAll closes all requests, and returns their subjects.
-func (p *pipeline[T]) takeAll() (all []T) {
+// subjects returns what the open requests ask for.
+func (p *pipeline[T]) subjects() (all []T) {
 	for _, x := range p.open {
 		all = append(all, x.subject)
 	}
+	return all
+}
+
+// takeAll closes all requests, and returns their subjects.
+func (p *pipeline[T]) takeAll() []T {
+	all := p.subjects()
 	p.open = nil
 	return all
 }

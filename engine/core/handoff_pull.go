@@ -2,8 +2,6 @@ package core
 
 import (
 	"cmp"
-	"slices"
-	"sort"
 
 	"chainmail/engine/protocol"
 )
@@ -12,9 +10,6 @@ const (
 	pullRetryDelay = 30 * ms // delay before retrying a source that was not ready
 	reportInterval = 1000 * ms
 	fetchKeys      = 64 // maximum number of keys in one Fetch
-	// maxPulls limits the comparisons that one fill of a shard has in flight, and so the memory of their
-	// answers. With two, one slow source does not hold up the others.
-	maxPulls = 2
 )
 
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
@@ -207,89 +202,6 @@ func (r *receiver) isPaused(f *session, p phase) bool {
 	return noRequestNeedsIt && r.isLowOnSpace()
 }
 
-// askSources sends a fill's next range digests to the sources that have none in flight, as far as the
-// limits on rate and concurrency allow.
-func (r *receiver) askSources(f *session) {
-	if r.phaseOf(f) != comparing {
-		return
-	}
-	var idle []*sourceState
-	inFlight := 0
-	hasSourceInProgress := false // a source that has answered is being asked for more
-	for _, id := range sortedKeys(f.sources) {
-		src := f.sources[id]
-		wasOpen := src.diffPull.isOpen()
-		r.cluster.checkForLoss(&src.diffPull)
-		switch {
-		case r.cluster.isAwaited(&src.diffPull):
-			inFlight++
-			hasSourceInProgress = hasSourceInProgress || src.progress() > 0
-		case wasOpen:
-			// It has stalled, or is lost. Either way, other sources now go first.
-			src.fail("no answer", r.env.now)
-		case src.isNeeded && !src.done && r.env.now >= src.notBefore:
-			idle = append(idle, src)
-		}
-	}
-	// The source that is furthest along goes first, because one is finished before the next. Then comes the
-	// least recently asked one, so that none starves. Each shard and member begins at another source.
-	order := func(src *sourceState) uint64 { return mix(hashText(f.serial, src.id)) }
-	slices.SortFunc(idle, func(a, b *sourceState) int {
-		return cmp.Or(cmp.Compare(b.progress(), a.progress()), cmp.Compare(a.diffPull.sent, b.diffPull.sent), cmp.Compare(order(a), order(b)))
-	})
-	for _, src := range idle {
-		// Backpressure from memory or disk, from pending fetches, or from the rate limit.
-		if r.isPaused(f, comparing) || r.backlogged(f) || !r.mayPull() {
-			return
-		}
-		if hasSourceInProgress {
-			// Finish one source first. The others then have equal sums, and need not read the
-			// same differences again.
-			return
-		}
-		if inFlight >= maxPulls {
-			return
-		}
-		// A refill that is done asks only for mayReportRefill, which needs its answers after a declared loss too.
-		if !f.done && !r.isSourceNeeded(f, src.id) {
-			continue // the fill would end without its answer
-		}
-		r.askSource(f, src)
-		if r.cluster.isAwaited(&src.diffPull) {
-			inFlight++
-			hasSourceInProgress = src.progress() > 0
-		}
-	}
-}
-
-// isSourceNeeded reports whether a replica set of a source still lacks a read quorum if all awaited
-// comparisons are answered.
-func (r *receiver) isSourceNeeded(f *session, source string) bool {
-	isDelivering := func(id string) bool {
-		src := f.sources[id]
-		return src != nil && (src.done || r.cluster.isAwaited(&src.diffPull))
-	}
-	return slices.ContainsFunc(f.needs, func(set []string) bool {
-		return slices.Contains(set, source) && r.ownAnswers(set)+countWhere(set, isDelivering) < r.answersNeeded(set)
-	})
-}
-
-// askSource sends src the next range digests, unless src is down.
-func (r *receiver) askSource(f *session, src *sourceState) {
-	switch {
-	case r.cluster.isDown(src.id):
-		src.notBefore = r.env.now + pullRetryDelay
-		src.fail(whyDown, r.env.now)
-	case !r.copies.sums.isBuilt:
-		src.why = "member " + r.env.cfg.Self + " is still scanning its copies after a start"
-	default:
-		f.comparesSince = cmp.Or(f.comparesSince, r.env.now)
-		src.digests = r.digests(f, src)
-		id := protocol.PullID{Session: f.id, Mode: f.mode, Seq: r.cluster.beginRequest(&src.diffPull, src.id)}
-		r.cluster.send(src.id, &protocol.DiffRanges{PullID: id, From: src.from, Digests: src.digests})
-	}
-}
-
 // sessionOf returns the fill to which an answer belongs. It returns nil if that fill has ended: an
 // answer from an earlier step lacks the writes since then, so it must not count.
 func (r *receiver) sessionOf(id protocol.PullID) *session {
@@ -303,11 +215,11 @@ func (r *receiver) sessionOf(id protocol.PullID) *session {
 	return f
 }
 
-// acceptAnswer closes the pull of phase p that a source has answered, and returns its fill and the source.
-// It returns nil for any other answer, which may cover other tokens than the open pull asks for.
-func (r *receiver) acceptAnswer(from string, id protocol.PullID, p phase) (*session, *sourceState) {
+// acceptAnswer returns the fill and the source of an answer, if closePull finds its pull open. It returns nil
+// for any other answer, which may cover other tokens than the open pulls ask for.
+func (r *receiver) acceptAnswer(from string, id protocol.PullID, closePull func(*sourceState) bool) (*session, *sourceState) {
 	f := r.sessionOf(id)
-	if f == nil || f.sources[from] == nil || !f.sources[from].pullOf(p).accept(id.Seq) {
+	if f == nil || f.sources[from] == nil || !closePull(f.sources[from]) {
 		r.droppedAnswers++
 		return nil, nil
 	}
@@ -329,30 +241,4 @@ func (r *receiver) checkAnswer(src *sourceState, code protocol.Code, entries []p
 	}
 	src.notBefore = r.env.now + pullRetryDelay
 	return false
-}
-
-// rangesDiffed handles an answer to range digests. The source then counts for all keys before b.Next.
-func (r *receiver) rangesDiffed(m *protocol.Message, b *protocol.RangesDiffed) {
-	f, src := r.acceptAnswer(m.From, b.PullID, comparing)
-	if f == nil {
-		return
-	}
-	if b.Code == protocol.CodeReceiving && b.Empty {
-		src.emptyAt = m.Version // the source has lost its data too
-	}
-	if !r.checkAnswer(src, b.Code, b.Entries) {
-		r.checkSession(f) // the refusal may show that all replicas have lost their data; see allLost
-		return
-	}
-	r.mergeCopies(f, src.id, b.Entries)
-	if b.Done {
-		src.done = true
-	} else {
-		isOpen := func(i int) bool { return uint64(src.digests[i].Last) >= b.Next.At }
-		src.stride = 1 + sort.Search(len(src.digests), isOpen)
-		src.from = b.Next
-	}
-	r.fetchPending(f)
-	r.checkSession(f)
-	r.askSources(f)
 }

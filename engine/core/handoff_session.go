@@ -107,11 +107,9 @@ type sourceState struct {
 	isNeeded  bool              // it is in one of session.needs; other sources serve only the bulk copy
 	from      protocol.Position // the source has answered for all keys before it, unless done
 	done      bool
-	stride    int               // number of digests that the last response reached; 0: no response yet
-	bulkPull  request           // a CopyRanges
-	ranges    []assignedRange   // of the last CopyRanges
-	diffPull  request           // a DiffRanges
-	digests   []protocol.Digest // of the last DiffRanges
+	bulkPull  request         // a CopyRanges
+	ranges    []assignedRange // of the last CopyRanges
+	diff      diffState
 	fetches   pipeline[[]protocol.Key]
 	copyBytes int           // mean size of the copies in its last Fetched; 0: unknown
 	notBefore protocol.Time // the source is not asked before this time
@@ -132,20 +130,11 @@ func (s *sourceState) fail(why string, now protocol.Time) {
 	s.failedAt = now
 }
 
-// pullOf returns the kind of pull that a phase sends. A comparison must not wait for an early copy, which
-// the source's rate limit may delay for long.
-func (s *sourceState) pullOf(p phase) *request {
-	if p == comparing {
-		return &s.diffPull
-	}
-	return &s.bulkPull
-}
-
 // restart makes the comparison with this source begin again, by discarding its answers and the requests
 // in flight.
 func (s *sourceState) restart() {
 	*s = sourceState{
-		id: s.id, isNeeded: s.isNeeded, bulkPull: s.bulkPull, ranges: s.ranges, diffPull: request{sent: s.diffPull.sent},
+		id: s.id, isNeeded: s.isNeeded, bulkPull: s.bulkPull, ranges: s.ranges, diff: diffState{askedAt: s.diff.askedAt},
 	}
 }
 

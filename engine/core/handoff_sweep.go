@@ -131,17 +131,17 @@ func (w *sweep) tickCopies() {
 	if w.swept {
 		w.repeatIfNeeded()
 	}
-	w.expediter.tick(w.handover)
-	w.handover.reoffer()
-	w.advance()
-}
-
-// advance does the next part of the comparison or of the scan, and sends the queued offers.
-func (w *sweep) advance() {
-	if !w.swept && !w.yieldsToSwitch() && !w.awaitsEndOfChange() && w.comparison.advance() {
+	if w.compare() {
 		w.scanCopies()
 	}
+	w.expediter.tick(w.handover)
+	w.handover.reoffer()
 	w.handover.flush()
+}
+
+// compare does the next part of the comparison, and reports whether its results are ready for the scan.
+func (w *sweep) compare() bool {
+	return !w.swept && !w.yieldsToSwitch() && !w.awaitsEndOfChange() && w.comparison.advance()
 }
 
 // yieldsToSwitch reports whether handovers and repairs wait for the end of the switch stage. Calls

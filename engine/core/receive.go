@@ -104,7 +104,7 @@ func (c *Core) receiveTransfer(m *protocol.Message) {
 		c.sweep.comparison.compare(m, b)
 	case *protocol.Compared:
 		c.sweep.comparison.compared(m, b)
-		c.sweep.advance() // the next batch need not wait for a tick
+		c.sweep.compare() // the next batch need not wait for a tick
 	case *protocol.Offer:
 		c.sweep.offered(m, b)
 	case *protocol.Offered:

@@ -110,6 +110,7 @@ func TestShardsUseTheWholeRate(t *testing.T) {
 
 // The sources of a joining member never answer. A shard limits its pulls, but asks each of them.
 func TestPullsInFlightAreLimited(t *testing.T) {
+	const maxPulls = 2
 	c := newShards(Config{Self: "a", Incarnation: 1}, 1, 0, nil)[0]
 	var in Input = &PlacementChanged{Placement: stallPlacement(2, protocol.Switch, "bcd", "abcd", "")}
 	asked := map[string]bool{}

@@ -23,7 +23,7 @@ func TestDigestsFindEveryDifference(t *testing.T) {
 	for ans := (protocol.RangesDiffed{}); !ans.Done; src.from = ans.Next {
 		ans = protocol.RangesDiffed{}
 		a.source.listDifferences("b", &protocol.DiffRanges{PullID: protocol.PullID{Mode: protocol.PullSwitch}, From: src.from,
-			Digests: b.receiver.digests(&session{mode: protocol.PullSwitch}, src)}, &ans)
+			Digests: b.receiver.digests(&session{mode: protocol.PullSwitch}, src, diffPart{from: src.from, last: lastToken})}, &ans)
 		for _, e := range ans.Entries {
 			listed[e.Key] = true
 		}
