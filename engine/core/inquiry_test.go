@@ -63,6 +63,28 @@ func TestCommitIsSentAgainOnlyIfItIsLost(t *testing.T) {
 	}
 }
 
+func TestLostDeltaIsSentAgainWithoutTheOtherPages(t *testing.T) {
+	s := stableSolo(t, "a")
+	s.answerRound(s.largeWrite(), protocol.CodeOK, "b", "c")
+	s.runCall(protocol.Change{Name: "w", Data: []byte("small")})
+	s.pass(2 * resendFirst)
+	s.answerInquiries("b", protocol.CodeNeedFull)
+	if commits, _ := s.takeCommits("b"); len(commits) != 1 || commits[0].Full {
+		t.Errorf("got %d Accepts with pages, want only the delta", len(commits))
+	}
+}
+
+func TestAnswerToAnInquiryIsAPromiseIfNoPagesAreMissing(t *testing.T) {
+	s := stableSolo(t, "a")
+	s.ask("put")
+	s.pass(2 * resendFirst)
+	inquiry := takeTo[*protocol.Prepare](s, "b")[1]
+	s.hear("b", &protocol.Promise{Op: inquiry.Op, Key: s.key, Promised: inquiry.Epoch})
+	if !s.hasProgressed() {
+		t.Error("got no handler that runs, want one")
+	}
+}
+
 func TestWholeStateIsSentAgainOnlyIfItIsLost(t *testing.T) {
 	s := stableSolo(t, "a")
 	op := s.largeWrite()
