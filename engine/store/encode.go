@@ -27,8 +27,8 @@ var (
 // spans of copies and pages in ascending order. Spans are ordered like their keys.
 type Span uint16
 
-// FirstIndexKey is above the records of all copies and pages, and below those of the other indexes.
-var FirstIndexKey = []byte{indexRecord + byte(protocol.ByToken) + 1}
+// firstIndexKey is above the records of all copies and pages, and below those of the other indexes.
+var firstIndexKey = []byte{indexRecord + byte(protocol.ByToken) + 1}
 
 // SpanOf returns the span of a key.
 func SpanOf(key []byte) Span {

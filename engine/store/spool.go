@@ -73,7 +73,7 @@ func (s *Store) recordsOf(puts []protocol.Put, indexes *keyList, yield func()) i
 			}
 			slices.SortFunc(b.Ops, func(x, y Op) int { return bytes.Compare(x.Key, y.Key) })
 			for _, op := range b.Ops {
-				if bytes.Compare(op.Key, FirstIndexKey) >= 0 {
+				if bytes.Compare(op.Key, firstIndexKey) >= 0 {
 					indexes.add(op.Key)
 				} else if !add(op) {
 					return

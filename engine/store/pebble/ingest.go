@@ -3,7 +3,6 @@ package pebble
 import (
 	"context"
 	"errors"
-	"math"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -14,8 +13,6 @@ import (
 // writerState is what a write must know about earlier ones. Only the write that is beginning uses it.
 type writerState struct {
 	needsFlush bool // the memtable may have records
-	ingested   int  // tables
-	compacted  int  // value of ingested when compactIndexes last began a compaction
 
 	isTruncated bool // Close reads it after the last write
 }
@@ -49,30 +46,7 @@ func (b *Backend) ingest(ops []store.Op, finished []store.Tables, count writeCou
 	if err := b.flushMemTable(); err != nil {
 		return err
 	}
-	if err := b.db.Ingest(context.Background(), paths); err != nil {
-		return err
-	}
-	b.writer.ingested += len(paths)
-	b.compactIndexes()
-	return nil
-}
-
-// compactIndexes now and then moves the indexes into the last level, in the background.
-//
-// Their records are not in token order, so each ingested table overlaps all earlier ones. They are
-// also too small to make the base level overflow. So Pebble alone would rewrite all of them after
-// every second batch, and the time of a bulk copy would grow with the square of its keys.
-// For one shard of 3 million keys, this saves a third of the store's processor time.
-func (b *Backend) compactIndexes() {
-	// A longer wait means fewer compactions into the last level, but larger ones into the base level.
-	// Their total cost is lowest if the wait grows with the square root of the number of tables.
-	const balance = 8
-	w := &b.writer
-	isDue := float64(w.ingested-w.compacted) >= balance*math.Sqrt(float64(w.ingested))
-	if isDue && b.reclaimer.running.CompareAndSwap(false, true) {
-		w.compacted = w.ingested
-		b.users.Go(func() { b.reclaimer.compact(b.ctx, b.db, store.FirstIndexKey, b.reserve/4) })
-	}
+	return b.db.Ingest(context.Background(), paths)
 }
 
 // flushMemTable moves the earlier writes into tables. Ingest would do so itself, because each write

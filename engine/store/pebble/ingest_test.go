@@ -15,7 +15,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
@@ -217,29 +216,6 @@ func TestReclaimWaitsForDeletes(t *testing.T) {
 		total := p.backend.db.Metrics().Total()
 		if limit := s.Totals().Bytes * 3 / 2; int64(total.TableBytesCompacted) > limit || total.TablesSize > limit {
 			t.Errorf("got %d bytes compacted and %d left, want at most %d", total.TableBytesCompacted, total.TablesSize, limit)
-		}
-	})
-}
-
-// TestIngestedIndexesReachTheLastLevel checks that later batches need not rewrite them.
-func TestIngestedIndexesReachTheLastLevel(t *testing.T) {
-	testenv.VirtualTime(t, func(t *testing.T) {
-		p := &place{dir: "copies", files: vfs.NewMem()}
-		s := p.must(t)
-		want := storetest.Model{}
-		const keys = 20 * keysForTables
-		for puts := range slices.Chunk(bulkPuts(want, keys), keysForTables) {
-			check(t, ingest(s, puts))
-			synctest.Wait()
-		}
-		levels, err := p.backend.db.SSTables(pebble.WithProperties())
-		check(t, err, want.Diff(s))
-		above := uint64(0)
-		for _, table := range slices.Concat(levels[:len(levels)-1]...) {
-			above += table.Properties.NumEntries
-		}
-		if p.backend.writer.compacted == 0 || above > keys/4 {
-			t.Errorf("got %d records above the last level and %+v, want at most %d", above, p.backend.writer, keys/4)
 		}
 	})
 }

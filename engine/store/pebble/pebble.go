@@ -44,7 +44,6 @@ type Quota interface {
 //	goroutine   started by  ended by                 waited for by
 //	maintain    Open        Close, or a failure      Close
 //	compact     maintain    its end, or like above   Close
-//	compact     ingest      its end, or like above   Close
 //	a write     BeginWrite  its end                  Close, for at most closeTimeout after a failure
 type Backend struct {
 	cfg   Config
@@ -449,7 +448,7 @@ func (b *Backend) maintain() {
 			trimHeap()
 		}
 		if b.reclaimer.start(b.db, b.Space()) {
-			b.users.Go(func() { b.reclaimer.compact(b.ctx, b.db, []byte{0}, b.reserve/4) })
+			b.users.Go(func() { b.reclaimer.compact(b.ctx, b.db, b.reserve/4) })
 		}
 	}
 }

@@ -60,15 +60,16 @@ func (r *reclaimer) start(db *pebble.DB, space store.Space) bool {
 	return true
 }
 
-// compact moves the records from the given key on into the last level, which frees the disk space of
-// deleted ones. It works in parts of about partBytes, because each part needs that much free space.
-// Pebble reports a failure to the event listener.
-func (r *reclaimer) compact(ctx context.Context, db *pebble.DB, from []byte, partBytes uint64) {
+// compact moves all records into the last level, which frees the disk space of deleted ones. It works
+// in parts of about partBytes, because each part needs that much free space. Pebble reports a failure to
+// the event listener.
+func (r *reclaimer) compact(ctx context.Context, db *pebble.DB, partBytes uint64) {
 	defer r.running.Store(false)
 	levels, err := db.SSTables()
 	if err != nil {
 		return
 	}
+	from := []byte{0}
 	size := uint64(0)
 	for _, table := range levels[len(levels)-1] {
 		if bytes.Compare(table.Largest.UserKey, from) <= 0 {
