@@ -30,7 +30,7 @@ type spooler struct {
 
 // ingestDelay is how long the tables of one shard may wait for those of the others. Each ingestion
 // flushes the memtable, which stops all writes for a moment and causes compactions.
-const ingestDelay = 250 * time.Millisecond
+const ingestDelay = time.Second
 
 func (s *spooler) start(e *Engine) {
 	s.e = e

@@ -40,7 +40,7 @@
 // handoff_*.go move copies between members. Begin with pull, and then read sweep:
 //
 //	pull, session, filled       which ranges a member needs, and when it has them
-//	bulk, bulksource            the first copy of a range, from any one replica
+//	bulk, bulkround, bulksource the first copy of a range, from any one replica
 //	bulkstore, spool            how that is stored, past the cache
 //	diff, digests, source       the comparison with a read quorum
 //	fetch                       gets the states that have changed since the bulk copy

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"cmp"
 	"slices"
 
 	"chainmail/engine/protocol"
@@ -19,14 +18,8 @@ import (
 //
 //	source.readCopies ──RangesCopied──► reorderBuffer ──Spool──► tables ──Ingest──► store
 
-const (
-	// maxBulkRanges is the maximum number of ranges in a round.
-	maxBulkRanges = 512
-	// maxRoundSeconds limits a round to this much of the transfer rate, so that a low rate has no bursts.
-	maxRoundSeconds = 0.25
-	// slowDiscardDivisor makes discardLeftovers this much slower while the member is throttled.
-	slowDiscardDivisor = 16
-)
+// slowDiscardDivisor makes discardLeftovers this much slower while the member is throttled.
+const slowDiscardDivisor = 16
 
 // bulkCopy tracks a bulk copy: which ranges are still missing, and how much to ask for next. All
 // lists are sorted like Assignment.ranges.
@@ -46,12 +39,6 @@ type bulkCopy struct {
 	// Nothing is pulled until discardLeftovers has dropped them. It resumes at discarded, in the first.
 	leftovers []assignedRange
 	discarded protocol.Position
-}
-
-// bulkRound describes the answers of the latest round.
-type bulkRound struct {
-	bytes, ranges int
-	delay         protocol.Time // the highest Message.Delay
 }
 
 // bulkProgress counts the ranges, keys and bytes that a bulk copy has received, for progress
@@ -205,28 +192,6 @@ func (r *receiver) flushCopies(f *session) {
 	b.isStoring = b.isStoring && !r.copies.spool.isEmpty()
 }
 
-// awaitsRound reports whether an answer of the current round is still worth waiting for. It gives the
-// others up, so that the next round asks other sources.
-func (r *receiver) awaitsRound(f *session) (isAwaited bool) {
-	for _, id := range sortedKeys(f.sources) {
-		src := f.sources[id]
-		wasOpen := src.bulkPull.isOpen()
-		r.cluster.checkForLoss(&src.bulkPull)
-		switch {
-		case r.cluster.isAwaited(&src.bulkPull):
-			isAwaited = true
-		case wasOpen:
-			src.bulkPull = request{}
-			src.fail("no answer", r.env.now)
-		case r.cluster.isDown(id):
-			src.fail(whyDown, r.env.now)
-		case src.why == whyDown:
-			src.why = ""
-		}
-	}
-	return isAwaited
-}
-
 // nextRanges returns the next missing ranges that a source may send, up to a limit. It returns none if the
 // received copies should not wait for further ones.
 func (r *receiver) nextRanges(f *session, limit int) (ranges []assignedRange) {
@@ -244,99 +209,15 @@ func (r *receiver) nextRanges(f *session, limit int) (ranges []assignedRange) {
 		if len(ranges) > 0 && x.counts != ranges[0].counts {
 			break // a pull names only one pair of replica counts
 		}
+		if ranges == nil {
+			ranges = make([]assignedRange, 0, min(limit, len(f.bulk.missing)))
+		}
 		ranges = append(ranges, x)
 		if len(ranges) == limit {
 			break
 		}
 	}
 	return ranges
-}
-
-// beginRound asks for the next bytes of the missing ranges, unless too many wait to be stored.
-func (r *receiver) beginRound(f *session) {
-	b := &f.bulk
-	if len(b.received.ready) > 0 && b.received.bytes > r.roundWindow(b) {
-		return // this is the backpressure of the store
-	}
-	limit := maxBulkRanges
-	if b.round != (bulkRound{}) {
-		b.window.adapt(b.round.bytes, b.round.delay)
-		limit = min(8*(b.round.ranges+1), limit) // more than the window can have grown
-		b.round = bulkRound{}
-	}
-	window := r.roundWindow(b)
-	ranges := r.nextRanges(f, limit)
-	ranks := r.rankSources(f)
-	parts := map[string][]assignedRange{}
-	first := ""
-	for _, x := range ranges {
-		// The best source gets all that it holds, because neighbouring ranges share blocks on its disk.
-		id := slices.MinFunc(x.from, func(a, b string) int { return ranks[b] - ranks[a] })
-		first = cmp.Or(first, id)
-		parts[id] = append(parts[id], x)
-	}
-	if r.env.now < f.sources[first].notBefore {
-		return
-	}
-	for _, id := range sortedKeys(parts) {
-		// If the buffer is full, the other sources are ahead of the first.
-		if src := f.sources[id]; id == first || b.received.bytes <= window && r.env.now >= src.notBefore {
-			r.askForCopies(f, src, parts[id], int(float64(window)*sizeOf(parts[id])/sizeOf(ranges))+1)
-		}
-	}
-}
-
-// roundWindow returns how many bytes the next round may ask for.
-func (r *receiver) roundWindow(b *bulkCopy) int {
-	// The queue of transfers gives one sender half of its account, and drops what exceeds that.
-	bytes := min(b.window.size(), r.env.cfg.Sizes.maxBulkAnswerBytes(), r.env.perShard(r.env.total.Transfers.Limit()/2))
-	if rate := r.rateLimit(); rate > 0 {
-		bytes = min(bytes, r.env.perShard(int(float64(rate)*maxRoundSeconds)))
-	}
-	return bytes
-}
-
-// rankSources gives the sources that may answer a positive number, which is highest for the best one. Those
-// whose last pull has failed come last. Otherwise each shard and member begins with another one.
-func (r *receiver) rankSources(f *session) map[string]int {
-	ids := slices.DeleteFunc(sortedKeys(f.sources), func(id string) bool { return !r.cluster.mayAnswer(id) })
-	start := (int(hashText(0, r.env.cfg.Self)>>40) + r.env.shard) % len(ids)
-	ids = slices.Concat(ids[start:], ids[:start])
-	lastFailure := func(id string) protocol.Time {
-		switch src := f.sources[id]; {
-		case src.why != "":
-			return src.failedAt + 2
-		case !r.cluster.isReady(id):
-			return 1
-		}
-		return 0
-	}
-	slices.SortStableFunc(ids, func(a, b string) int { return cmp.Compare(lastFailure(a), lastFailure(b)) })
-	ranks := map[string]int{}
-	for i, id := range ids {
-		ranks[id] = len(ids) - i
-	}
-	return ranks
-}
-
-// askForCopies asks a source for about maxBytes of some ranges.
-func (r *receiver) askForCopies(f *session, src *sourceState, ranges []assignedRange, maxBytes int) {
-	src.ranges = ranges
-	pull := &protocol.CopyRanges{
-		PullID:   protocol.PullID{Session: f.id, Mode: f.mode, Seq: r.cluster.beginRequest(&src.bulkPull, src.id)},
-		Replicas: ranges[0].counts.base, NextReplicas: ranges[0].counts.next, MaxBytes: maxBytes,
-	}
-	if f.mode == protocol.PullSwitch {
-		pull.Mode = protocol.PullCopy // the mode of a change's bulk copy, in either stage
-	}
-	for _, x := range ranges {
-		if last := len(pull.Ranges) - 1; last >= 0 && pull.Ranges[last].Last+1 == x.First {
-			pull.Ranges[last].Last = x.Last // each range costs the source a seek
-		} else {
-			pull.Ranges = append(pull.Ranges, x.TokenRange)
-		}
-	}
-	r.cluster.send(src.id, pull)
 }
 
 // rangesCopied handles an answer of the bulk copy. That may be stale or incomplete, so the source does
@@ -370,7 +251,7 @@ func (b *bulkCopy) copied(asked []assignedRange, answer *protocol.RangesCopied, 
 	b.isStoring = b.isStoring || slices.ContainsFunc(covered, isActive)
 	b.received.add(answer.Entries, asked[0].counts)
 	b.round.bytes += sizeOfCopies(answer.Entries)
-	b.round.ranges += len(covered)
+	b.round.size += sizeOf(covered)
 	b.round.delay = max(b.round.delay, delay)
 }
 

@@ -3,6 +3,7 @@ package core
 import (
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"chainmail/engine/protocol"
@@ -218,6 +219,33 @@ func TestBulkCopyFillsSpoolsInTokenOrder(t *testing.T) {
 		if want := gained / spoolCopies; ingestions < want || ingestions > want+2 {
 			t.Errorf("%s: got %d ingestions, want about %d", id, ingestions, want)
 		}
+	}
+}
+
+// On a large ring, each source has only a few ranges of a round. None of them may hold up the others.
+func TestRoundsOfManySourcesUseTheWindow(t *testing.T) {
+	const keys, size, members = 8000, 8 << 10, "abcdefghijkl"
+	v := (&scene{ids: strings.Split(members, "")}).placement(1, 6, 6, protocol.Copy, members[1:], members, "", map[string]int{"": 3})
+	v.Ring.VNodes = 64
+	s := newScene(len(members), func(string) *contents { return nil })
+	shared := newSingle(Config{}, 0, largeCopies(keys, size)).storage()
+	for _, id := range s.ids[1:] {
+		s.cores[id].copies.storage = shared
+	}
+	s.busy = true // so the sources do nothing else
+	rounds := map[protocol.Time]bool{}
+	s.drop = func(m protocol.Message) bool {
+		if m.Body.Kind() == protocol.KindCopyRanges {
+			rounds[s.now] = true
+		}
+		return false
+	}
+	s.delay(func(m protocol.Message) protocol.Time { return map[bool]protocol.Time{true: 20 * ms}[m.To == "a"] })
+	s.run(4000*ms, map[protocol.Time]*protocol.Placement{0: v})
+	a := s.cores["a"]
+	const slowStart = 5
+	if want := a.count()*size/a.env.cfg.Sizes.maxBulkAnswerBytes()*3/2 + slowStart; a.count() < keys/5 || len(rounds) > want {
+		t.Errorf("got %d copies in %d rounds, want at most %d rounds", a.count(), len(rounds), want)
 	}
 }
 
