@@ -88,7 +88,7 @@ func (c *rangeComparison) mayBeginBatch() bool {
 			return false
 		}
 	}
-	return c.copies.sums.isBuilt && c.table < len(c.copies.sums.tables)
+	return c.table < len(c.copies.sums.tables)
 }
 
 // checkParts sends the parts again that are lost.
