@@ -16,8 +16,8 @@ import (
 const (
 	// A member that joins needs receiveTimePerKey for each copy, plus the time to store its bytes
 	// (move/replace/time).
-	receiveTimePerKey     = 20 * time.Microsecond
-	receiveBytesPerSecond = 100e6
+	receiveTimePerKey     = 4 * time.Microsecond
+	receiveBytesPerSecond = 250e6
 	// sendFactor is the time to send a copy, relative to the time to receive it.
 	sendFactor = 0.3
 	// rewriteFactor is how much longer a member takes that is on the ring already. It writes
