@@ -148,4 +148,3 @@ func (r *receiver) askForCopies(f *session, src *sourceState, ranges []assignedR
 	}
 	r.cluster.send(src.id, pull)
 }
-
