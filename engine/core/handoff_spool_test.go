@@ -148,14 +148,62 @@ func TestIngestionFromAnEarlierChangeIsDiscarded(t *testing.T) {
 }
 
 func TestSumsThatWereBegunAgainCoverTheIngestion(t *testing.T) {
-	s := ingestingSolo(t)
-	v := s.next(protocol.Stable, "abc", "abc")
-	v.Replicas = map[string]int{"": 2}
+	for name, beginAgain := range map[string]func(*solo){
+		"with other replica counts": func(s *solo) {
+			v := s.next(protocol.Stable, "abc", "abc")
+			v.Replicas = map[string]int{"": 2}
+			s.adopt(v)
+		},
+		"and are not built": func(s *solo) { s.copies.sums = newSums(s.cluster.placement, protocol.BucketBits) },
+	} {
+		s := ingestingSolo(t)
+		beginAgain(s)
+		s.step(&Ingested{})
+		s.pass(20 * ms)
+		if !s.copies.sums.isBuilt || !s.SumsMatchCopies() {
+			t.Errorf("%s: got sums that differ from the copies, want them built again", name)
+		}
+	}
+}
+
+func TestCacheLearnsOfIngestedKeys(t *testing.T) {
+	for _, isPinned := range []bool{false, true} {
+		s := ingestingSolo(t)
+		missing := s.copies.slot(s.key)
+		missing.isExpiring = isPinned
+		s.pass(20 * ms) // evicts it otherwise
+		s.step(&Ingested{})
+		if s.meta() != metaOfB(5, 1) || isPinned && missing.meta() != metaOfB(5, 1) {
+			t.Errorf("pinned: %t; got %+v, and %+v in the old slot, want the bulk copy", isPinned, s.meta(), missing.meta())
+		}
+	}
+}
+
+// This member may have a copy of such a type at the token, and must go on seeing it.
+func TestReservationSparesTypesWithOtherReplicaCounts(t *testing.T) {
+	s := newSolo(t, "d")
+	v := s.next(protocol.Copy, "abc", "abcd")
+	v.Replicas["other"] = 2
 	s.adopt(v)
-	s.step(&Ingested{})
+	s.copies.reserve(s.key.Token(), new(whole(s.key, metaOfB(5, 1))), s.cluster.placement)
+	if sp := &s.copies.spool; !sp.reserves(s.key.Token(), s.key.Type) || sp.reserves(s.key.Token(), "other") {
+		t.Errorf("want the token reserved for the type %s alone", s.key.Type)
+	}
+}
+
+func TestStoredCopyIsNotReplacedByABulkCopy(t *testing.T) {
+	s := newSolo(t, "d")
+	s.adopt(s.next(protocol.Switch, "abc", "abcd"))
+	s.hear("a", s.singleAnswer(whole(s.key, metaOfB(5, 2))))
+	slot := s.copies.cached(s.key)
+	slot.one = nil
 	s.pass(20 * ms)
-	if !s.copies.sums.isBuilt || !s.SumsMatchCopies() {
-		t.Error("got sums without the ingested copy, want them built again")
+	if !s.copies.cache.evict(slot) {
+		t.Fatal("got the key pinned, want it only in the store")
+	}
+	s.answerBulkPull(whole(s.key, metaOfB(5, 1)))
+	if got := s.meta(); got != metaOfB(5, 2) {
+		t.Errorf("got %+v, want the newer copy", got)
 	}
 }
 
