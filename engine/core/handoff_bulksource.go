@@ -80,7 +80,7 @@ func (src *source) answerWaiting() {
 // readCopies adds the next few copies to an answer. If that is complete then, it returns RangesCopied.Next.
 func (src *source) readCopies(a *bulkAnswer) (next ring.Token, isComplete bool) {
 	sizes := &src.env.cfg.Sizes
-	maxBytes := min(a.MaxBytes, sizes.maxBulkAnswerBytes())
+	maxBytes := min(max(a.MaxBytes, 1), sizes.maxBulkAnswerBytes())
 	stepBytes := a.bytes + sizes.PullBytes
 	budget := 2 * sizes.PullEntries
 	isFull := false
@@ -88,7 +88,9 @@ func (src *source) readCopies(a *bulkAnswer) (next ring.Token, isComplete bool) 
 		budget--
 		// The ranges apply only to actor types with the replica counts that the pull names.
 		if p.inBase && src.cluster.placement.countsOf(e.Key.Type) == (replicaCounts{a.Replicas, a.NextReplicas}) {
-			isFull = a.bytes >= max(maxBytes, 1) && ring.Token(e.At) != a.last || !src.addCopy(a, e)
+			// An actor's records have its token, and the next answer could not begin among them.
+			hasEnough := a.bytes >= maxBytes && ring.Token(e.At) != a.last
+			isFull = hasEnough || !src.addCopy(a, e)
 		}
 		if !isFull {
 			a.last = ring.Token(e.At)

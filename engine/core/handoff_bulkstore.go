@@ -99,10 +99,11 @@ func (r *receiver) storeCopies(f *session) {
 	var merged []protocol.SentCopy
 	var last receivedCopy
 	for n := 0; len(buffer.ready) > 0; n++ {
-		// The next part must begin with a higher token, so this one does not end within a token.
 		next := buffer.ready[0]
+		breaksOrder := n > 0 && (next.counts != last.counts || next.compare(last) <= 0)
 		isLong := n >= sizes.PullScan || len(merged) >= sizes.PullEntries
-		if n > 0 && (next.counts != last.counts || next.compare(last) <= 0 || next.token != last.token && isLong) {
+		// The next part must begin with a higher token, so this one does not end within a token.
+		if breaksOrder || isLong && next.token != last.token {
 			break
 		}
 		last = buffer.pop()
