@@ -246,6 +246,7 @@ func (c *Core) adopt(p *protocol.Placement) {
 		if last := c.copies.sums.placement; last != nil && last.SumKey != p.SumKey {
 			c.copies.cache.discardHashes() // this happens only when the cluster is formed
 		}
+		c.copies.spool.seal() // it reserves tokens by the old replica counts, so it would not protect further copies
 		c.copies.sums = newSums(c.cluster.placement, c.env.cfg.Sizes.BucketBits)
 		c.copies.buildSums(c.cluster) // one call finishes an empty store, before it pulls anything
 	}
