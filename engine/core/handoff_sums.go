@@ -43,16 +43,6 @@ func (s *sums) fits(p *placement) bool {
 // covers reports whether the sums include the copy at p.
 func (s *sums) covers(p protocol.Position) bool { return s.isBuilt || p.Compare(s.unbuilt) < 0 }
 
-// isBucketEmpty reports whether the bucket of token t is known to have no copy of any type.
-func (s *sums) isBucketEmpty(t ring.Token) bool {
-	for _, table := range s.tables {
-		for range table.overlapping(protocol.TokenRange{First: t, Last: t}) {
-			return false
-		}
-	}
-	return s.isBuilt
-}
-
 // isKnownEmptyAt reports whether the token t is known to have no copy of the types with the replica counts w.
 func (s *sums) isKnownEmptyAt(t ring.Token, w replicaCounts) bool {
 	for tokens, b := range s.table(w).overlapping(protocol.TokenRange{First: t, Last: t}) {

@@ -124,7 +124,7 @@ func (c *copies) prefetch(entries []protocol.SentCopy) {
 		cached := c.cached(k)
 		switch token := k.Token(); {
 		case isFloor, cached != nil && cached.loaded:
-		case c.sums.isBucketEmpty(token):
+		case c.sums.isKnownEmptyAt(token, c.sums.placement.countsOf(k.Type)):
 			// In newly gained ranges, a scan would read only the copies between them.
 			c.cacheMissing(k)
 		default:
