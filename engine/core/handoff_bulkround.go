@@ -45,8 +45,8 @@ func (x bulkRound) prefixWith(bytes int, ranges []assignedRange) []assignedRange
 	return ranges
 }
 
-// awaitsRound reports whether an answer of the current round is still worth waiting for. It gives the
-// others up, so that the next round asks other sources.
+// awaitsRound reports whether an answer of the current round is still worth waiting for. The next round
+// asks other sources for the rest. A stalled pull stays open, because on a slow link its repeat would be late too.
 func (r *receiver) awaitsRound(f *session) (isAwaited bool) {
 	for _, id := range sortedKeys(f.sources) {
 		src := f.sources[id]
@@ -56,7 +56,6 @@ func (r *receiver) awaitsRound(f *session) (isAwaited bool) {
 		case r.cluster.isAwaited(&src.bulkPull):
 			isAwaited = true
 		case wasOpen:
-			src.bulkPull = request{}
 			src.fail("no answer", r.env.now)
 		case r.cluster.isDown(id):
 			src.fail(whyDown, r.env.now)
@@ -88,7 +87,7 @@ func (r *receiver) beginRound(f *session) {
 	b.round = bulkRound{}
 	for _, id := range sortedKeys(parts) {
 		isAhead := id != first && b.received.bytes > window // its copies could only wait in the buffer
-		if src := f.sources[id]; !isAhead && r.env.now >= src.notBefore {
+		if src := f.sources[id]; !isAhead && !src.bulkPull.isOpen() && r.env.now >= src.notBefore {
 			share := min(roundSlack*sizeOf(parts[id])/sizeOf(ranges), 1)
 			r.askForCopies(f, src, parts[id], int(share*float64(window))+1)
 		}
