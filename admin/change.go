@@ -94,8 +94,8 @@ func (o *Outcome) UnmarshalText(b []byte) error { return outcomeNames.Parse(b, (
 type TransferLimits struct {
 	Rate int64 `json:"rate"` // bytes per second, in and out
 	// CPUPercent is the share of the engine's time that transfers, repairs and tombstone collection
-	// may take while the member serves calls, from 5 to 100. 0 means 25. Without calls, they run at
-	// full speed.
+	// may take while the member serves calls, from 5 to 100. 0 means 25. Below 100, they take less
+	// while the processors are busy. Without calls, they run at full speed.
 	CPUPercent int `json:"cpu_percent"`
 }
 

@@ -116,7 +116,7 @@ type PlanEstimate struct {
 	// and within the cluster's transfer rate limit. For slow links, see ChangePlan.DurationAt.
 	Duration time.Duration `json:"duration_ns,omitempty"`
 	// BusyDuration is the same while the members serve calls, so that TransferLimits.CPUPercent
-	// applies. It assumes that the calls keep the processors busy.
+	// applies. If the calls leave no processor idle, the change takes several times as long.
 	BusyDuration time.Duration `json:"busy_duration_ns,omitempty"`
 	// Dropped is the number of copies that a member deletes without a transfer, because no other
 	// member needs them.

@@ -16,7 +16,7 @@ func (w *worker) loop() {
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()
 	for {
-		var ticked bool
+		var tickedAt time.Time
 		select {
 		case <-w.in.wake:
 			// Let runnable goroutines queue more inputs, for a larger batch. Removing this yield made
@@ -24,20 +24,23 @@ func (w *worker) loop() {
 			runtime.Gosched()
 			w.in.clearWake()
 		case <-w.transfers.timer.C:
-		case <-tick.C:
-			ticked = true
+		case tickedAt = <-tick.C:
 		case <-w.ctx.Done():
 			return
 		}
-		w.round(ticked)
+		w.round(tickedAt)
 	}
 }
 
 // round is one iteration of the worker's loop. It steps the cores with all queued inputs, then
-// with any tick or overdue work, and then with a turn of transfers.
-func (w *worker) round(ticked bool) {
+// with any tick or overdue work, and then with a turn of transfers. tickedAt is when a tick was due, or zero.
+func (w *worker) round(tickedAt time.Time) {
 	w.lock.Lock()
 	defer w.unlock()
+	ticked := !tickedAt.IsZero()
+	if ticked {
+		w.transfers.throttle.adapt(time.Since(tickedAt))
+	}
 	batch := w.in.take()
 	w.noteForeground(batch)
 	w.work(batch)

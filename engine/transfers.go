@@ -155,15 +155,23 @@ func (w *worker) transfer() {
 	// Each input costs at least 1, so that a turn of trivial inputs ends too.
 	cost := 1 + c.Cost() - before
 	if p := c.Placement(); isThrottled && p != nil {
-		percent := cmp.Or(p.CPUPercent, view.DefaultCPUPercent)
-		if t.hasTwoShares {
-			// The only worker on two or three processors also gets the share of a second one.
-			percent *= 2
-		}
-		t.throttle.charge(now, time.Duration(cost)*timePerCost, percent)
+		t.throttle.charge(now, time.Duration(cost)*timePerCost, t.percent(p))
 	}
 	t.turnBudget = max(t.turnBudget-cost, 0)
 	if t.turnBudget == 0 {
 		w.in.wakeLoop() // for the next turn
 	}
+}
+
+// percent returns the share of the worker's time that transfers get now, while the member serves calls.
+func (t *transfers) percent(p *protocol.Placement) int {
+	percent := cmp.Or(p.CPUPercent, view.DefaultCPUPercent)
+	mayYield := percent < 100 // otherwise the operator has put the change first
+	if t.hasTwoShares {
+		percent *= 2
+	}
+	if mayYield {
+		percent = max(int(float64(percent)/max(t.throttle.slowdown, 1)), view.MinCPUPercent)
+	}
+	return percent
 }

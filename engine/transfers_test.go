@@ -119,6 +119,36 @@ func TestThrottleKeepsItsShare(t *testing.T) {
 	}
 }
 
+func TestTransfersYieldWhileTicksAreLate(t *testing.T) {
+	for _, c := range []struct {
+		configured   int
+		hasTwoShares bool
+		quiet, busy  int
+	}{
+		{configured: 0, quiet: 25, busy: view.MinCPUPercent},
+		{configured: 0, hasTwoShares: true, quiet: 50, busy: view.MinCPUPercent},
+		{configured: 90, quiet: 90, busy: 9},
+		{configured: 100, quiet: 100, busy: 100},
+	} {
+		x := transfers{hasTwoShares: c.hasTwoShares}
+		// In a second, one of lateEvery ticks is late.
+		percentAfter := func(lateEvery int) int {
+			for i := range int(time.Second / tickEvery) {
+				delay := time.Millisecond
+				if i%lateEvery == 0 {
+					delay = 2 * lateTick
+				}
+				x.throttle.adapt(delay)
+			}
+			return x.percent(&protocol.Placement{CPUPercent: c.configured})
+		}
+		got := [...]int{percentAfter(10), percentAfter(1), percentAfter(10)}
+		if want := [...]int{c.quiet, c.busy, c.quiet}; got != want {
+			t.Errorf("%+v: got shares of %v before, with and after late ticks, want %v", c, got, want)
+		}
+	}
+}
+
 func TestPullOfOneKeyIsNoTransfer(t *testing.T) {
 	if isTransfer(&protocol.PullKey{}) || isTransfer(&protocol.KeyPulled{}) {
 		t.Error("the pull of a single key waits behind transfers")
