@@ -114,6 +114,7 @@ func TestCommandLine(t *testing.T) {
 		{2, "list TYPE", []string{"actors", "list"}},
 		{2, "TYPE KEY METHOD", []string{"actors", "ask", "kv", "n"}},
 		{2, "is not JSON", []string{"actors", "ask", "kv", "n", "put", "x"}},
+		{2, "from 5 to 100", []string{"limits", "--cpu-percent", "0"}},
 		{0, "cpu-percent", []string{"limits", "--rate", "64MiB", "--cpu-percent", "50"}},
 		{2, "not a size", []string{"limits", "--rate", "much"}},
 		{0, "m1", []string{"events", "--follow=false"}},

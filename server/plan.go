@@ -84,6 +84,8 @@ func preflight(p admin.ChangePlan) error {
 		case x.Warning:
 			reasons = append(reasons, x.Name+": "+x.Why)
 			warnings = append(warnings, x.Name)
+		case x.Name == "no-other-change":
+			return fail(exitPreflight, "cluster change status", "preflight %s: %s", x.Name, x.Why)
 		default:
 			return fail(exitPreflight, "cluster members --detailed", "preflight %s: %s", x.Name, x.Why)
 		}

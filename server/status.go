@@ -160,6 +160,9 @@ func limitsCmd(c *cli) *cobra.Command {
 			}
 		}
 		if cmd.Flags().Changed("cpu-percent") {
+			if *percent < view.MinCPUPercent || *percent > 100 { // in the API, 0 means the default
+				return usage("--cpu-percent is %d, and must be from %d to 100", *percent, view.MinCPUPercent)
+			}
 			l.CPUPercent = *percent
 		}
 		if l != s.Limits {

@@ -68,8 +68,11 @@ func (h *actorHandlers) topicInPath(r *http.Request) (anyTopic, error) {
 	if t := h.types.custom[name]; t != nil && t.Topic != nil {
 		return t.Topic.(anyTopic), nil
 	}
-	return nil, h.types.missing(name, "describe",
-		problem("rejected", "member %s has no topic %q; it has %q", h.node.ID(), name, h.types.topics()))
+	next := "a topic is defined in Go, and listed in Config.Types"
+	if names := h.types.topics(); len(names) > 0 {
+		next = fmt.Sprintf("it has %q", names)
+	}
+	return nil, h.types.missing(name, "describe", problem("rejected", "member %s has no topic %q; %s", h.node.ID(), name, next))
 }
 
 func (h *actorHandlers) listTopics(ctx context.Context, _ *http.Request, _ NoBody) ([]TopicStatus, error) {

@@ -63,7 +63,7 @@ func (r *Reporter) localStatus(ctx context.Context, _ peer.None) (admin.MemberSt
 			p    core.FillProgress
 		}{{"step", core.JoinProgress(steps)}, {"refill", core.JoinProgress(refills)}} {
 			if f.p.Active && len(f.p.Sources) > 0 { // without sources there is nothing to fetch
-				out.Filling = append(out.Filling, filling(f.what, f.p))
+				out.Filling = append(out.Filling, filling(f.what, f.p, r.Log.Placement().Limits.Rate))
 			}
 		}
 	}
@@ -96,7 +96,11 @@ func byRelevance(a, b core.SourceProgress) int {
 	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Fraction, b.Fraction))
 }
 
-func filling(what string, p core.FillProgress) admin.Filling {
+// maxTimeLeft keeps an estimate far from overflow.
+const maxTimeLeft = 365 * 24 * time.Hour
+
+// filling describes a fill that may receive rate bytes a second; 0 is no limit.
+func filling(what string, p core.FillProgress, rate int64) admin.Filling {
 	f := admin.Filling{What: what, Done: p.Done, Copied: p.Copied, Wanted: p.Wanted, Keys: p.Keys, Bytes: p.Bytes,
 		Sources: []admin.FillSource{}, KeysLeft: -1, BytesLeft: -1, TimeLeft: p.TimeLeft()}
 	if len(p.Sources) > maxListedSources {
@@ -108,6 +112,11 @@ func filling(what string, p core.FillProgress) admin.Filling {
 	if fraction := p.Copied; fraction > 0 {
 		f.KeysLeft = int(float64(p.Keys)*(1-fraction)/fraction) + p.Wanted
 		f.BytesLeft = int(float64(p.Bytes) * (1 - fraction) / fraction)
+	}
+	if rate > 0 && f.BytesLeft > 0 {
+		// The speed so far includes the first burst, and the time before the limit was lowered.
+		seconds := min(float64(f.BytesLeft)/float64(rate), maxTimeLeft.Seconds())
+		f.TimeLeft = max(f.TimeLeft, time.Duration(seconds*float64(time.Second)))
 	}
 	return f
 }
