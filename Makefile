@@ -73,16 +73,18 @@ check: vet ## after each edit: format, vet, the pure packages, a few simulator s
 
 # ./integration always runs, because go test cannot tell whether the binary that it builds has changed.
 test: ## before each commit: all packages, and one cluster of real processes
-	$(GOTEST) $(TIER) $(SLOWEST) $$($(GO) list ./... | grep -v '/integration$$')
+	$(GOTEST) $(TIER) $(PROCESSORS) $(SLOWEST) $$($(GO) list ./... | grep -v '/integration$$')
 	$(GOTEST) $(TIER) -count=1 ./integration
 	cd bench && $(GOTEST) $(TIER) ./...
 	cd server/tracing && $(GOTEST) $(TIER) ./...
 
+# The gate has fewer cores than packages at once. With one processor each, members in virtual time need a
+# third less time, because their goroutines wake no threads. race and nightly use all processors.
 ci: TIMED = RUN_FLAGS="-count=1 -exec \"'$(CURDIR)/.ci/timed'\""
 ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the race detector
 	$(MAKE) lint
 	@mkdir -p bin && rm -f bin/cpu.log
-	$(MAKE) test TIER= $(TIMED)
+	$(MAKE) test TIER= PROCESSORS='-cpu 1' $(TIMED)
 	$(MAKE) race $(TIMED)
 	@printf 'user\tsystem\telapsed\tseconds of the slowest packages\n' && sort -rn bin/cpu.log | sed -n 1,20p
 
