@@ -26,6 +26,7 @@ func TestJoint(t *testing.T) {
 		{&Report{protocol.ReportFilled, 7, 1}, false},
 		{&Report{protocol.ReportFilled, 7, 0}, true},
 		{&Report{protocol.ReportSingle, 7, 0}, true},
+		{&Report{protocol.ReportPinned, 7, 0}, true},
 		// The placement in the store never goes back.
 		{placement(3), true},
 		{placement(3), false},
