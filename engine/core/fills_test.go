@@ -268,7 +268,11 @@ func TestFillWaitsUntilLeftoversAreDiscarded(t *testing.T) {
 			v.Lost = v.Version
 			v.Members[i].GivenUp = true
 		}
+		s.receiver.throttled = true // otherwise it discards all without waiting for a tick
 		s.adopt(v)
+		if s.count() == 0 {
+			t.Fatal("got no leftovers after the first step, want some")
+		}
 		for ticks := 0; s.count() > 0; ticks++ {
 			if pulls := s.takePulls(); pulls > 0 || s.isFilled() || ticks > 1000 {
 				t.Fatalf("lost %t: got %d pulls and filled %t with %d leftovers after %d ticks, want neither",
@@ -359,7 +363,10 @@ func TestRefillingSourceSaysWhetherItHasAnyState(t *testing.T) {
 		wantEmpty bool
 	}{
 		{func() { s.receiver.mergeCopy(f, "c", &promise) }, protocol.CodeReceiving, true},
-		{func() { s.receiver.mergeCopy(f, "c", new(whole(s.key, metaOfB(5, 1)))) }, protocol.CodeReceiving, false},
+		{func() {
+			s.hold(stored(s.key, metaOfB(5, 1))) // a write was faster than the pull
+			s.receiver.mergeCopy(f, "c", new(whole(s.key, metaOfB(5, 1))))
+		}, protocol.CodeReceiving, false},
 		{func() { s.receiver.mergeCopy(f, "c", &promise) }, protocol.CodeReceiving, false},
 		{func() { s.complete(f, "b", "c") }, protocol.CodeOK, false},
 	} {
@@ -582,7 +589,9 @@ func TestRefillDelaysReportAndKeepsMarkOfStep(t *testing.T) {
 
 func TestAnswerWithoutAFillIsIgnored(t *testing.T) {
 	s := stableSolo(t, "a")
-	s.hear("b", s.singleAnswer(whole(s.key, metaOfB(5, 1))))
+	answer := s.singleAnswer(whole(s.key, metaOfB(5, 1)))
+	answer.Session = 1 // 0 is that of an inquiry
+	s.hear("b", answer)
 	if got := s.meta(); !got.Stamp.IsZero() {
 		t.Errorf("got the copy %v, want none", got)
 	}

@@ -161,7 +161,11 @@ func TestWholeStateIsSentOnlyIfItIsThatOfTheRound(t *testing.T) {
 		s := ownerSolo(t)
 		c.prepare(s)
 		s.effects = nil
-		s.hear("c", &protocol.Accepted{Op: s.env.ops, Key: s.key, Code: protocol.CodeNeedFull})
+		op := s.env.ops
+		if a := s.owner.activationOf(s.key); a != nil && a.hasSlowRound() {
+			op = a.op // the later numbers are those of inquiries
+		}
+		s.hear("c", &protocol.Accepted{Op: op, Key: s.key, Code: protocol.CodeNeedFull})
 		var got uint64
 		sent := take[*protocol.Accept](s)
 		for _, b := range sent {
