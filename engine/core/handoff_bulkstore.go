@@ -90,6 +90,9 @@ func (r *receiver) storeCopies(f *session) {
 	if len(buffer.ready) == 0 || maySpool && !sp.isReady() {
 		return // Spooled or Ingested continues
 	}
+	if r.cluster.isFull(r.env.cfg.Self) {
+		return // the rounds that were under way must not use up the reserve
+	}
 	if first := buffer.ready[0]; maySpool && !sp.isBefore(first.token, first.counts) {
 		sp.seal()
 		return

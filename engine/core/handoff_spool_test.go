@@ -207,6 +207,22 @@ func TestStoredCopyIsNotReplacedByABulkCopy(t *testing.T) {
 	}
 }
 
+func TestReceivedCopiesWaitForDiskSpace(t *testing.T) {
+	s := newSolo(t, "d")
+	s.adopt(s.next(protocol.Copy, "abc", "abcd"))
+	s.fillDisk("d")
+	s.answerBulkPull(whole(s.key, metaOfB(5, 1)))
+	s.pass(100 * ms)
+	if spools, reports := len(take[*Spool](s)), len(take[*Report](s)); spools > 0 || reports > 0 {
+		t.Errorf("got %d spools and %d reports on a full disk, want none", spools, reports)
+	}
+	s.step(&ReachChanged{})
+	s.pass(100 * ms)
+	if got := s.meta(); got != metaOfB(5, 1) {
+		t.Errorf("got %+v after the disk has space again, want the received copy", got)
+	}
+}
+
 // The drop may reach the store after the ingestion, and would then remove the new copy.
 func TestKeyWithAnUnwrittenDropIsNotSpooled(t *testing.T) {
 	s := newSolo(t, "d")
