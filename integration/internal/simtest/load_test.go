@@ -108,7 +108,8 @@ func (c slowCluster) checkChange(name string, change membership.ChangeCommand) {
 	answers := w.sent[protocol.KindRangesCopied] + w.sent[protocol.KindRangesDiffed] + w.sent[protocol.KindFetched]
 	c.t.Logf("%s: %v", name, time.Duration(s.now-began).Round(time.Second))
 	c.checkRatio(name+": reads that write", w.writingReads, w.reads, 0.02)
-	c.checkRatio(name+": answers to pulls that are dropped", c.countDroppedAnswers()-droppedBefore, answers, 0.01)
+	// A change has only some dozen answers, and a step may end while one is under way.
+	c.checkRatio(name+": answers to pulls that are dropped", c.countDroppedAnswers()-droppedBefore, answers, 0.1)
 	c.checkRatio(name+": pulls of single keys for each call", w.sent[protocol.KindPullKey], calls, 0.01)
 	c.checkRatio(name+": Releases for each call", w.sent[protocol.KindRelease], calls, 0.1)
 	for _, id := range change.Remove {
