@@ -18,8 +18,8 @@ var page = filepath.Join("..", "docs", "internals", "benchmarks.md")
 
 // published selects the rows of the page, as arguments of the command would.
 var published = []string{
-	"write", "durable", "messages", "workflow", "expiry/p99", "overload/put", "move/replace/rate",
-	"change/baseline/shrink/time", "change/baseline/shrink/p99", "change/baseline/shrink/calls",
+	"write", "durable", "messages", "workflow", "expiry/p99", "overload/put", "move/replace/rate", "change/baseline/shrink",
+	"durable-outside", "outside",
 }
 
 // pageRows returns the rows that --write measures. It omits those that only compare with a target.
