@@ -9,6 +9,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/peer"
 	"chainmail/internal/syncx"
@@ -96,9 +97,6 @@ func byRelevance(a, b core.SourceProgress) int {
 	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Fraction, b.Fraction))
 }
 
-// maxTimeLeft keeps an estimate far from overflow.
-const maxTimeLeft = 365 * 24 * time.Hour
-
 // filling describes a fill that may receive rate bytes a second; 0 is no limit.
 func filling(what string, p core.FillProgress, rate int64) admin.Filling {
 	f := admin.Filling{What: what, Done: p.Done, Copied: p.Copied, Wanted: p.Wanted, Keys: p.Keys, Bytes: p.Bytes,
@@ -115,7 +113,7 @@ func filling(what string, p core.FillProgress, rate int64) admin.Filling {
 	}
 	if rate > 0 && f.BytesLeft > 0 {
 		// The speed so far includes the first burst, and the time before the limit was lowered.
-		seconds := min(float64(f.BytesLeft)/float64(rate), maxTimeLeft.Seconds())
+		seconds := min(float64(f.BytesLeft)/float64(rate), protocol.MaxWait.Seconds())
 		f.TimeLeft = max(f.TimeLeft, time.Duration(seconds*float64(time.Second)))
 	}
 	return f
