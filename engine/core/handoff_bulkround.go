@@ -105,7 +105,7 @@ func (r *receiver) roundWindow(b *bulkCopy) int {
 	return bytes
 }
 
-// rankSources gives the sources that may answer a positive number, which is highest for the best one. Those
+// rankSources returns a positive rank for each source that may answer. The best one has the highest. Those
 // whose last pull has failed come last. Otherwise each shard and member begins with another one.
 func (r *receiver) rankSources(f *session) map[string]int {
 	ids := slices.DeleteFunc(sortedKeys(f.sources), func(id string) bool { return !r.cluster.mayAnswer(id) })

@@ -84,7 +84,7 @@ func (c *rangeComparison) advance() (done bool) {
 // mayBeginBatch reports whether ranges are left, and all members have room for another Compare.
 func (c *rangeComparison) mayBeginBatch() bool {
 	for _, parts := range c.parts { // the order does not matter
-		if !parts.hasRoom(c.cluster) {
+		if !parts.hasCapacity(c.cluster) {
 			return false
 		}
 	}

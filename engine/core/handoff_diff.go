@@ -104,8 +104,8 @@ func (r *receiver) checkSources(f *session) (ready, active []*sourceState) {
 	for _, src := range sources {
 		d := &src.diff
 		// A source that has not answered yet, or has failed, gets one request at a time.
-		hasRoom := d.inFlight.isEmpty() || src.progress() > 0 && len(d.unasked) > 0 && d.inFlight.hasRoom(r.cluster)
-		if src.isNeeded && !src.done && r.env.now >= src.notBefore && hasRoom {
+		hasCapacity := d.inFlight.isEmpty() || src.progress() > 0 && len(d.unasked) > 0 && d.inFlight.hasCapacity(r.cluster)
+		if src.isNeeded && !src.done && r.env.now >= src.notBefore && hasCapacity {
 			ready = append(ready, src)
 		}
 		if r.isComparing(src) {

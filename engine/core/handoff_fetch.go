@@ -173,7 +173,7 @@ func (r *receiver) fetchPending(f *session) {
 		}
 		for from := range s.want.newest() {
 			src := f.sources[from]
-			if src == nil || lost[from] != nil || r.env.now < src.notBefore || !src.fetches.hasRoom(r.cluster) {
+			if src == nil || lost[from] != nil || r.env.now < src.notBefore || !src.fetches.hasCapacity(r.cluster) {
 				continue
 			}
 			ask[from] = append(ask[from], s.id)

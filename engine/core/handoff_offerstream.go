@@ -90,7 +90,7 @@ func (h *handover) flushStream(to string) {
 			}
 		}
 	}
-	for stream.len() > 0 && stream.inFlight.hasRoom(h.cluster) {
+	for stream.len() > 0 && stream.inFlight.hasCapacity(h.cluster) {
 		h.sendBatch(stream, to)
 	}
 	if stream.inFlight.isEmpty() {

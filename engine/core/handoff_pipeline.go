@@ -52,8 +52,8 @@ type pipelined[T any] struct {
 
 func (p *pipeline[T]) isEmpty() bool { return len(p.open) == 0 }
 
-// hasRoom reports whether another request may be sent. One always may.
-func (p *pipeline[T]) hasRoom(c *cluster) bool {
+// hasCapacity reports whether another request may be sent. One always may.
+func (p *pipeline[T]) hasCapacity(c *cluster) bool {
 	bytes := 0
 	for i := range p.open {
 		bytes += p.open[i].bytes

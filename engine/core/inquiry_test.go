@@ -23,7 +23,7 @@ func (s *solo) takeCommits(to string) (commits, inquiries []*protocol.Accept) {
 	return commits, inquiries
 }
 
-// answerInquiries gives the same answer to all inquiries to a member. There must be some, and no pages.
+// answerInquiries lets a member answer all its inquiries with code. It fails if it has none, or was sent pages.
 func (s *solo) answerInquiries(from string, code protocol.Code) {
 	s.t.Helper()
 	commits, inquiries := s.takeCommits(from)

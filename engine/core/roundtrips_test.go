@@ -48,7 +48,7 @@ func newDistantScene(saved func(id string) *contents) distantScene {
 	return s
 }
 
-// enter gives all members a placement of three replicas, and lets them build their sums. c is leaving.
+// enter makes all members adopt a placement with three replicas, and build their sums. Member c is leaving.
 func (s distantScene) enter(version uint64, stage protocol.Stage, base, next string) {
 	v := s.placement(version, version, 6, stage, base, next, "", map[string]int{"": 3})
 	v.Ring = realRing
@@ -88,7 +88,7 @@ func (s distantScene) timeUntil(t *testing.T, roundTrip protocol.Time, isDone fu
 	return s.now - began
 }
 
-// rewrite gives every nth copy a newer state at those of some members that hold it.
+// rewrite writes a newer state of every nth key. Only the given members get it, if they hold the key.
 func (s distantScene) rewrite(holders string, copies *contents, nth int) {
 	for i := 0; i < len(copies.Copies); i += nth {
 		old := copies.Copies[i]
