@@ -65,7 +65,8 @@ func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
 }
 
 // Read yields the events of the partitions in from, beginning at their offsets, and then waits for new ones. If
-// from is nil, it calls Describe, and reads all partitions from their oldest events.
+// from is nil, it calls Describe, and reads all partitions from their oldest events, even while the
+// retention deletes some.
 // To resume later, start with the Info.Oldest or
 // Info.End of Describe, and set offsets[e.Partition] = e.Offset+1 after each event.
 //
@@ -162,6 +163,7 @@ const noEnd = ^uint64(0)
 
 func (r reader[T]) forward(ctx context.Context, from Offsets) iter.Seq2[Event[T], error] {
 	return func(yield func(Event[T], error) bool) {
+		isFromOldest := from == nil
 		from, err := r.start(ctx, from, Info.Oldest)
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -175,7 +177,7 @@ func (r reader[T]) forward(ctx context.Context, from Offsets) iter.Seq2[Event[T]
 		// The channel has no buffer, so a slow consumer holds at most one waiting read per partition.
 		fetched := make(chan iter.Seq2[Event[T], error])
 		for n, offset := range from {
-			wg.Go(func() { r.follow(ctx, n, offset, fetched) })
+			wg.Go(func() { r.follow(ctx, n, offset, isFromOldest, fetched) })
 		}
 		for {
 			select {
@@ -194,10 +196,18 @@ func (r reader[T]) forward(ctx context.Context, from Offsets) iter.Seq2[Event[T]
 }
 
 // follow long-polls one partition from an offset on, and sends its events to out until ctx ends or
-// a read fails.
-func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, out chan<- iter.Seq2[Event[T], error]) {
+// a read fails. With isFromOldest, the offset follows the retention until the first event.
+func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, isFromOldest bool,
+	out chan<- iter.Seq2[Event[T], error]) {
 	for {
 		batches, err := r.poll(ctx, partition, readRequest{Offset: offset, Waits: true})
+		if isFromOldest {
+			if oldest, hasMoved := r.oldestAfter(ctx, r.asker, partition, offset, err); hasMoved {
+				offset = oldest
+				continue
+			}
+			isFromOldest = len(batches) == 0
+		}
 		events := r.events(partition, batches, offset, noEnd)
 		if err != nil {
 			events = func(yield func(Event[T], error) bool) { yield(Event[T]{Partition: partition, Offset: offset}, err) }
@@ -213,6 +223,17 @@ func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, out
 			return
 		}
 	}
+}
+
+// oldestAfter returns the oldest offset of a partition, if a request for an earlier one has failed
+// because the retention has overtaken it. A lost segment fails likewise, but does not move that offset.
+func (d *definition) oldestAfter(ctx context.Context, a actor.Asker, partition int, offset uint64,
+	failure error) (oldest uint64, hasMoved bool) {
+	if !errors.Is(failure, rpc.ErrCompacted) {
+		return 0, false
+	}
+	info, err := d.describe.Ask(ctx, a, strconv.Itoa(partition), actor.None{})
+	return info.First, err == nil && info.First > offset
 }
 
 // backwardCursor is the position in one partition of a reader that goes from newer to older

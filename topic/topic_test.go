@@ -240,6 +240,40 @@ func TestRetention(t *testing.T) {
 	}
 }
 
+// The retention deletes a segment every 100 ms, and each call takes several.
+func TestOldestDoesNotRaceWithRetention(t *testing.T) {
+	testenv.SkipIfShort(t)
+	log := topic.New[item]("log", topic.Options{Partitions: 1, MaxBytes: 2 << 20})
+	options := with(log)
+	options.Latency = 5 * time.Millisecond
+	bubble(t, options, func(t *testing.T, c cluster) {
+		ctx := t.Context()
+		published := make(chan error)
+		go func() {
+			var err error
+			for n := 0; n < 40 && err == nil; n++ {
+				err = log.PublishBatch(ctx, c, []topic.Record[item]{{Value: item{n, make([]byte, 300_000)}}})
+			}
+			published <- err
+		}()
+		client := c.Client()
+		for {
+			select {
+			case err := <-published:
+				wantError(t, err, nil)
+				if got := take(t, 1, log.Read(ctx, client, nil))[0].Offset; got == 0 {
+					t.Error("the retention has deleted nothing")
+				}
+				return
+			default:
+				if _, err := testenv.First(log.Read(ctx, client, nil)); err != nil {
+					t.Errorf("read the oldest event: %v", err)
+				}
+			}
+		}
+	})
+}
+
 // An event that fails stops only its partition, exactly at its offset, until it is skipped.
 func TestSubscriberStopsAtFailingEvent(t *testing.T) {
 	log := topic.New[item]("log", topic.Options{})

@@ -105,6 +105,18 @@ func (u untyped) StartOffsets(ctx context.Context, a actor.Asker, from string, i
 	return at, nil
 }
 
+// SeekOldest moves a subscriber to the oldest events, even while the retention deletes some. It
+// subscribes one that is new.
+func (u untyped) SeekOldest(ctx context.Context, a actor.Asker, s Subscriber) error {
+	return u.forEach(func(n int, key string) (err error) {
+		for offset, hasMoved := uint64(0), true; hasMoved; {
+			err = u.seekOrSubscribe(ctx, a, key, subscribeRequest{s, &offset})
+			offset, hasMoved = u.oldestAfter(ctx, a, n, offset, err)
+		}
+		return err
+	})
+}
+
 // ValueJSON converts the value of an event to JSON. showState converts the state in a change.
 func (u untyped) ValueJSON(value any, showState func(typ string, pages map[string][]byte) (json.RawMessage, error)) (_ []byte, err error) {
 	if u.typ.Feed != nil {

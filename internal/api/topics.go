@@ -24,6 +24,7 @@ type anyTopic interface {
 	Describe(ctx context.Context, a actor.Asker) (topic.Info, error)
 	PublishJSON(ctx context.Context, a actor.Asker, records []TopicRecord, opts ...rpc.Option) error
 	Read(ctx context.Context, a actor.Asker, at topic.Offsets, isBackward bool) iter.Seq2[topic.Event[any], error]
+	SeekOldest(ctx context.Context, a actor.Asker, s topic.Subscriber) error
 	StartOffsets(ctx context.Context, a actor.Asker, from string, isBackward bool) (topic.Offsets, error)
 	Subscribe(ctx context.Context, a actor.Asker, s topic.Subscriber, to topic.Offsets) error
 	Unsubscribe(ctx context.Context, a actor.Asker, s topic.Subscriber) error
@@ -130,6 +131,9 @@ func (h *actorHandlers) subscribe(ctx context.Context, r *http.Request, s Subscr
 		if err := h.auth.authorizeCall(r, rpc.Message{Type: r.PathValue("type"), Method: "seek"}); err != nil {
 			return struct{}{}, err
 		}
+		if s.Offsets == "oldest" {
+			return struct{}{}, t.SeekOldest(ctx, h.node, s.Subscriber)
+		}
 		if to, err = t.StartOffsets(ctx, h.node, s.Offsets, false); err != nil {
 			return struct{}{}, err
 		}
@@ -163,9 +167,14 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 	isBackward := boolParam(r, "backward", false)
 	// Check the offsets first. An error status stops a browser's EventSource, but one inside the
 	// stream makes it reconnect.
-	at, err := t.StartOffsets(ctx, h.node, resumeOffsets(r), isBackward)
+	from := resumeOffsets(r)
+	at, err := t.StartOffsets(ctx, h.node, from, isBackward)
 	if err != nil {
 		return err
+	}
+	start := at
+	if !isBackward && cmp.Or(from, "oldest") == "oldest" {
+		start = nil // the retention may overtake fixed offsets before the first event
 	}
 	s := h.long.newStream(w)
 	return s.sendEvents(r, func(yield func(event, error) bool) {
@@ -173,7 +182,7 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 		if !yield(out.position(), context.Cause(ctx)) {
 			return
 		}
-		for e, err := range t.Read(ctx, calls.Via(s), at, isBackward) {
+		for e, err := range t.Read(ctx, calls.Via(s), start, isBackward) {
 			if err := cmp.Or(context.Cause(ctx), err); err != nil {
 				yield(event{}, err)
 				return
