@@ -113,6 +113,25 @@ func TestQueue(t *testing.T) {
 	}
 }
 
+func TestQueueCountsOverdueItemAsWaiting(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{queue.Type}})
+		for _, within := range []int64{60_000, 600_000} {
+			_, notPushed := queue.Push.Ask(ctx, c, "q", queue.Item{})
+			_, notPulled := queue.Pull.Ask(ctx, c, "q", queue.PullRequest{Within: within})
+			if err := errors.Join(notPushed, notPulled); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, want := range []queue.Lengths{{Taken: 2}, {Waiting: 1, Taken: 1}, {Waiting: 2}} {
+			if got, err := queue.Length.Ask(ctx, c, "q", actor.None{}); err != nil || got != want {
+				t.Errorf("got %+v, %v, want %+v", got, err, want)
+			}
+			c.Skip(6 * time.Minute)
+		}
+	})
+}
+
 // A queue that has no room for another item can still be emptied, also if items come back.
 func TestFullQueue(t *testing.T) {
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true,

@@ -162,9 +162,17 @@ var (
 		}
 		return actor.None{}, err
 	})
-	// Length returns the numbers of waiting and taken items.
-	Length = actor.Query(Type, "length", func(_ context.Context, q *State, _ actor.None) (Lengths, error) {
-		return Lengths{q.Waiting.Len(), q.Taken.Len()}, nil
+	// Length returns the numbers of waiting and taken items. An item that was not acknowledged in
+	// time counts as waiting.
+	Length = actor.Query(Type, "length", func(ctx context.Context, q *State, _ actor.None) (Lengths, error) {
+		now := actor.Now(ctx).UnixMilli()
+		overdue := 0
+		for _, t := range q.Taken.All() {
+			if t.Until <= now {
+				overdue++
+			}
+		}
+		return Lengths{q.Waiting.Len() + overdue, q.Taken.Len() - overdue}, nil
 	})
 )
 
