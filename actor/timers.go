@@ -60,6 +60,8 @@ func Remind[Req, Resp any](ctx context.Context, name string, at time.Time, every
 // Cron sets a reminder that sends req to the actor's own method m whenever a cron expression
 // matches in a time zone. Otherwise it is like Remind. The expression has the five fields of
 // crontab(5), such as "0 7 * * MON", or six with the seconds first, or is a name such as "@daily".
+// If both the day of the month and the day of the week are set, either may match; but both must if
+// one of them begins with a star, as in "*/2".
 // zone is a name of the IANA database, such as "Europe/Oslo"; "" means UTC.
 //
 // A time that daylight saving time skips fires at the end of the gap, and a time that it repeats fires once.

@@ -11,9 +11,9 @@ import (
 
 // cronParser parses the cron expressions of reminders: five fields, six with seconds first, or a
 // name such as @daily. As in crontab(5), a day matches if the day of the month or the day of the
-// week does.
+// week does, but both must if one of them begins with a star. A step may exceed its range.
 var cronParser = cron.MustNewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow |
-	cron.DowOrDom | cron.Descriptor)
+	cron.DowOrDom | cron.StepWildcard | cron.LenientSteps | cron.Descriptor)
 
 // allHours is the bit set of a cron expression's hour field that matches every hour.
 const allHours = 1<<24 - 1
@@ -38,7 +38,7 @@ func NextTick(expression, zone string, after time.Time) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("the cron expression %q must not have @every or a time zone", expression)
 	}
 	schedule := *spec
-	schedule.MaxSearchYears = 9 // February 29 may be 8 years away
+	schedule.MaxSearchYears = 41 // February 29 on a certain weekday may be 40 years away
 	// In other zones, the library skips a day without midnight, and hangs at a missing day.
 	schedule.Location = time.UTC
 	var next time.Time

@@ -47,6 +47,32 @@ func TestNextTickNamesWrongArgument(t *testing.T) {
 	}
 }
 
+func TestNextTickFollowsCrontab(t *testing.T) {
+	after := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC) // a Friday
+	for expression, want := range map[string]string{
+		"0 7 4 * SUN":      "2027-01-03 07:00", // either day field may match
+		"0 7 2-31/2 * MON": "2027-01-02 07:00",
+		"0 7 1-31 * MON":   "2027-01-01 07:00",
+		"0 7 */2 * MON":    "2027-01-11 07:00", // both must if one begins with a star
+		"0 7 1-7 * */7":    "2027-01-03 07:00",
+		"0 7 *,5 * tue":    "2027-01-05 07:00",
+		"0 7 29 2 */7":     "2032-02-29 07:00",
+		"0 7 * * 7":        "2027-01-03 07:00",
+		"0 7 * * 6-7":      "2027-01-02 07:00",
+		"0 7 1 mar-Apr *":  "2027-03-01 07:00",
+		"*/60 * * * *":     "2027-01-01 01:00", // a step beyond its range leaves the first value
+		"0 */24 * * *":     "2027-01-02 00:00",
+		"05\t07  * * *":    "2027-01-01 07:05",
+		"@midnight":        "2027-01-02 00:00",
+		"@annually":        "2028-01-01 00:00",
+	} {
+		next, err := NextTick(expression, "UTC", after)
+		if got := next.Format("2006-01-02 15:04"); err != nil || got != want {
+			t.Errorf("%q: got %s, %v, want %s", expression, got, err, want)
+		}
+	}
+}
+
 // A daily schedule ticks once on each day, also after the last transition that a zone's data lists.
 func TestNextTickOnEachDay(t *testing.T) {
 	for _, zone := range []string{"Europe/Oslo", "America/Santiago", "Australia/Lord_Howe", "UTC"} {
