@@ -305,29 +305,30 @@ func (c *Config) CheckFiles() error {
 // readFiles loads the TLS files and the revocation list, and checks that the certificate was
 // issued for member id. An empty id skips that check. secure is nil if no certificate is
 // configured.
-func (c *Config) readFiles(id string) (secure *transport.TLS, revoked *pki.Revoked, err error) {
+func (c *Config) readFiles(id string) (secure *pki.Set, revoked *pki.Revoked, err error) {
 	log := logging.New(c.Logger)
-	revoked, err = pki.ReadRevoked(c.TLS.RevokedFile, log)
-	if err != nil || c.TLS.CAFile == "" {
-		return nil, revoked, err
-	}
-	t := &transport.TLS{Cluster: cmp.Or(c.ClusterName, transport.DefaultCluster), AnyRole: c.TLS.AnyRole}
 	mine := func(cert *x509.Certificate) error {
 		if id == "" {
 			return nil
 		}
-		if err := t.Check(cert, id); err != nil {
+		if err := c.certificateRule().Check(cert, id); err != nil {
 			return fmt.Errorf("%w; create one for this member with: cluster tls cert", err)
 		}
 		return nil
 	}
-	set, err := pki.Load(pki.Files{CA: c.TLS.CAFile, Cert: c.TLS.CertFile, Key: c.TLS.KeyFile}, mine, log)
-	if err != nil {
-		return nil, revoked, err
+	if c.TLS.CAFile != "" {
+		secure, err = pki.Load(pki.Files{CA: c.TLS.CAFile, Cert: c.TLS.CertFile, Key: c.TLS.KeyFile}, mine, log)
+		if err != nil {
+			return nil, nil, err
+		}
 	}
-	t.Roots = set.Roots
-	t.Certificate = set.Certificate
-	return t, revoked, nil
+	revoked, err = pki.ReadRevoked(c.TLS.RevokedFile, secure, log)
+	return secure, revoked, err
+}
+
+// certificateRule returns the transport's TLS settings, without the certificates.
+func (c *Config) certificateRule() *transport.TLS {
+	return &transport.TLS{Cluster: cmp.Or(c.ClusterName, transport.DefaultCluster), AnyRole: c.TLS.AnyRole}
 }
 
 func (c *Config) checkTLS() error {

@@ -54,8 +54,8 @@ type parts struct {
 	wg   sync.WaitGroup
 
 	machine   machine.Machine
-	dialer    *dns.Dialer    // nil if a test has replaced the network
-	tls       *transport.TLS // nil: without TLS
+	dialer    *dns.Dialer // nil if a test has replaced the network
+	tls       *pki.Set    // nil: without TLS
 	revoked   *pki.Revoked
 	transport *transport.Transport
 	coord     *coordinator.Coordinator
@@ -249,9 +249,14 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 		l.Close()
 		return err
 	}
-	tc := transport.Config{Listener: l, Dial: n.machine.Network.Dial, TLS: n.tls, Renew: n.cfg.TLS.MaxConnectionAge,
+	tc := transport.Config{Listener: l, Dial: n.machine.Network.Dial, Renew: n.cfg.TLS.MaxConnectionAge,
 		Revoked: n.revoked.Check, OwnUserOnly: n.cfg.TLS.Mode != TLSInsecure,
 		ClusterKeys: n.cfg.ClusterKeys, Limits: n.cfg.Limits.transport(), Budget: &n.budget}
+	if n.tls != nil {
+		tc.TLS = n.cfg.certificateRule()
+		tc.TLS.Roots = n.tls.Roots
+		tc.TLS.Certificate = n.tls.Certificate
+	}
 	if may := n.cfg.AllowClient; may != nil {
 		// Clients may then connect without a certificate, so the transport limits a connection until a
 		// request authenticates it. AllowClient returns nil if the client may call nothing.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,6 +30,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/pki"
 	"chainmail/internal/pki/certs"
+	"chainmail/internal/test/testenv"
 	"chainmail/server/internal/config"
 )
 
@@ -419,6 +422,62 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 	log.wait(t, "stays in use")
 	install(1, "a-key.pem", "ca.pem")
 	valid(1)
+}
+
+func TestStreamsEndWhenTheirCAIsDropped(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	issue := func(role, id string) (ca []byte, _ certs.Pair) {
+		dir := t.TempDir()
+		_, notCreated := certs.CreateCA(dir, time.Hour)
+		ca, notRead := os.ReadFile(certs.CA(dir).Cert)
+		p, err := certs.Create(dir, dir, certs.Request{Cluster: "default", Role: role, ID: id, Lifetime: time.Hour / 2})
+		if err := errors.Join(notCreated, notRead, err); err != nil {
+			t.Fatal(err)
+		}
+		return ca, p
+	}
+	kept, own := issue("member", "a")
+	leaked, thief := issue("client", "thief")
+	caFile := filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(caFile, slices.Concat(kept, leaked), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	addr, _ := agentOf(t, fmt.Sprintf("tls {\n  ca_file = %q\n  cert_file = %q\n  key_file = %q\n}", caFile, own.Cert, own.Key))
+	pair, err := tls.LoadX509KeyPair(thief.Cert, thief.Key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{pair}}
+	config.RootCAs.AppendCertsFromPEM(kept)
+	web := &http.Client{Transport: &http.Transport{TLSClientConfig: config}, Timeout: time.Minute}
+	defer web.CloseIdleConnections()
+	get := func(path string, want int) *http.Response {
+		t.Helper()
+		answer, err := web.Get("https://" + strings.TrimPrefix(addr, "https://") + path)
+		if err != nil || answer.StatusCode != want {
+			t.Fatalf("%s: got %v, %v, want the status %d", path, answer, err, want)
+		}
+		return answer
+	}
+	drain := func(answer *http.Response) {
+		t.Helper()
+		_, err := io.Copy(io.Discard, answer.Body)
+		if err := errors.Join(err, answer.Body.Close()); err != nil {
+			t.Error(err)
+		}
+	}
+	watch := get("/v1/watch/kv/k", http.StatusOK)
+	drain(get("/v1/placement", http.StatusOK)) // leaves an idle connection
+	if err := os.WriteFile(caFile, kept, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	drain(watch)
+	refusal := get("/v1/placement", http.StatusUnauthorized)
+	drain(refusal)
+	if !refusal.Close {
+		t.Error("the connection stays open, so the caller could not present a renewed certificate")
+	}
 }
 
 // The API keeps its certificate if the files are replaced by those of another member.

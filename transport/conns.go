@@ -212,15 +212,17 @@ func (t *connTable) refuseAll(reason error) {
 // identified itself. The predicate runs with mu held, so it must not call the Transport.
 func (t *connTable) drop(which func(net.Conn, connInfo) bool) {
 	t.mu.Lock()
-	var drop []net.Conn
+	identified := map[net.Conn]connInfo{}
 	for c, info := range t.all {
-		if info.member != "" && which(c, *info) {
-			drop = append(drop, c)
+		if info.member != "" {
+			identified[c] = *info
 		}
 	}
 	t.mu.Unlock()
-	for _, c := range drop {
-		c.Close()
+	for c, info := range identified { // without the lock, because which may verify certificates
+		if which(c, info) {
+			c.Close()
+		}
 	}
 }
 

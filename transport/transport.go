@@ -119,7 +119,7 @@ type Config struct {
 	// handshake, which rejects certificates that have since expired or been replaced. Default 24
 	// h.
 	Renew time.Duration
-	// Revoked returns an error if the member, or a certificate in its chain, has been revoked. It
+	// Revoked returns an error if the member, or a certificate in its chain, is no longer trusted. It
 	// must not call the Transport. If it is nil, nothing is revoked. See DropRevoked.
 	Revoked func(member string, chain []*x509.Certificate) error
 	// Diverged is called when a peer has a different ring at the same placement version. It may be

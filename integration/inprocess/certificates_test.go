@@ -246,6 +246,35 @@ func TestReplaceCertificates(t *testing.T) {
 	l.stop(t, nodes[0], false)
 }
 
+// Members still use connections with the old certificates when the old CA is dropped. They replace
+// them without a failed call, and a member that has not renewed its certificate is cut off.
+func TestDroppedCAEndsConnections(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	old, next := newAuthority(t), newAuthority(t)
+	shared := filepath.Join(t.TempDir(), "ca.pem")
+	writeCAFile(t, shared, old, next)
+	files := map[string]chainmail.TLS{}
+	nodes := loopbackCluster(t, 3, func(c *chainmail.Config) {
+		c.TLS = old.issue("default", c.NodeID)
+		c.TLS.CAFile = shared
+		files[c.NodeID] = c.TLS
+	})
+	var l load
+	l.run(t, nodes[:2], 2)
+	for _, id := range []string{"m1", "m2"} {
+		replace(t, files[id], next.issue("default", id))
+	}
+	writeCAFile(t, shared, next)
+	until(t, "m3 is lost to the others", func() bool {
+		_, one := member.Of(nodes[0]).UnreachableByAll("m3")
+		_, two := member.Of(nodes[1]).UnreachableByAll("m3")
+		return one && two
+	})
+	l.stop(t, nodes[0], false)
+}
+
 // TestRevoke revokes a running member, by its id and by its certificate. The others disconnect it
 // without a restart, and continue to serve. After it is taken off the list, it is a normal member
 // again.

@@ -132,7 +132,7 @@ func (a *authorizer) rights(r *http.Request) (has Right, may permissions, err er
 		}
 		return roleRights[role], nil, nil
 	case r.TLS != nil && member.Of(a.node).Revoked.Check("", r.TLS.PeerCertificates) != nil:
-		return Open, nil, problem("unauthorized", "%s: the certificate is revoked", requestLine(r))
+		return Open, nil, problem("unauthorized", "%s: the certificate is revoked, has expired, or its CA was dropped", requestLine(r))
 	}
 	return Operate, nil, nil
 }
@@ -167,11 +167,11 @@ func (a *authorizer) setGrants(g Grants) {
 }
 
 // certificateCheckInterval is how often the certificate of a running request is checked again. It
-// may have been revoked, or have expired.
+// may have been revoked, have expired, or have lost its CA.
 const certificateCheckInterval = 2 * time.Second
 
 // withReauthorization returns r with a context that is canceled if the caller loses its
-// authorization, through SetGrants or because its certificate expires or is revoked. Call done when
+// authorization, through SetGrants or because its certificate is no longer trusted. Call done when
 // the request ends.
 func (a *authorizer) withReauthorization(r *http.Request, to route) (_ *http.Request, done func()) {
 	certificate := a.opt.Allow == nil && peerCertificate(r) != nil
@@ -205,8 +205,8 @@ func every(ctx context.Context, period time.Duration, f func()) {
 }
 
 // certificateIdentity returns the role and the id in a request's certificate. They are empty if the
-// certificate is missing, revoked, or of another cluster, or if it has expired since the connection
-// was made.
+// certificate is missing, revoked, or of another cluster, or if its chain has expired or lost its CA
+// since the connection was made.
 func (a *authorizer) certificateIdentity(r *http.Request) (role, id string) {
 	leaf := peerCertificate(r)
 	if leaf == nil || member.Of(a.node).Revoked.Check("", r.TLS.PeerCertificates) != nil || time.Now().After(leaf.NotAfter) {

@@ -140,7 +140,7 @@ func TestReadRevoked(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		r, err := ReadRevoked(path, hclog.NewNullLogger())
+		r, err := ReadRevoked(path, nil, hclog.NewNullLogger())
 		if (err != nil) != (wrong != "") || err != nil && !strings.Contains(err.Error(), wrong) {
 			t.Errorf("%q: %v", text, err)
 		}
@@ -153,7 +153,7 @@ func TestReadRevoked(t *testing.T) {
 			t.Errorf("%q: the wrong ones are revoked", text)
 		}
 	}
-	if _, err := ReadRevoked(path+"?", hclog.NewNullLogger()); err == nil {
+	if _, err := ReadRevoked(path+"?", nil, hclog.NewNullLogger()); err == nil {
 		t.Error("a list that is missing is taken for an empty one")
 	}
 }

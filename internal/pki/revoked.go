@@ -13,13 +13,15 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"chainmail/internal/syncx"
 	"chainmail/transport"
 )
 
-// Revoked is the revocation list: the members and certificates that may no longer connect. It is
-// safe for concurrent use.
+// Revoked knows the members and certificates that may no longer connect or stay connected: those in
+// the revocation list, and those that the CAs no longer vouch for. It is safe for concurrent use.
 type Revoked struct {
-	path string // "": nobody is revoked
+	path string // "": the list is empty
+	set  *Set   // nil: without TLS
 	log  hclog.Logger
 	now  atomic.Pointer[revoked]
 }
@@ -32,9 +34,10 @@ type revoked struct {
 }
 
 // ReadRevoked loads the revocation list from a file with lines of `member ID` or `serial HEX`, and
-// comments that begin with #. If path is "", nobody is revoked.
-func ReadRevoked(path string, log hclog.Logger) (*Revoked, error) {
-	r := &Revoked{path: path, log: log}
+// comments that begin with #. If path is "", the list is empty. set has the member's certificate and
+// the trusted CAs, or is nil.
+func ReadRevoked(path string, set *Set, log hclog.Logger) (*Revoked, error) {
+	r := &Revoked{path: path, set: set, log: log}
 	l, err := r.read()
 	r.now.Store(l)
 	return r, err
@@ -73,7 +76,8 @@ func (r *Revoked) read() (*revoked, error) {
 }
 
 // Check returns an error if a member, or any certificate in its TLS certificate chain, is revoked.
-// That includes intermediate CAs. For a caller that is not a member, pass "" as the member.
+// That includes intermediate CAs. It also returns one if the chain has expired, or its CA was dropped.
+// For a caller that is not a member, pass "" as the member.
 func (r *Revoked) Check(member string, chain []*x509.Certificate) error {
 	l := r.now.Load()
 	names := []string{member}
@@ -93,39 +97,46 @@ func (r *Revoked) Check(member string, chain []*x509.Certificate) error {
 			return fmt.Errorf("member %s, certificate %s: %w", member, serial, transport.ErrRevoked)
 		}
 	}
+	if r.set == nil || len(chain) == 0 {
+		return nil
+	}
+	if err := r.set.checkPeer(chain, member != ""); err != nil {
+		return fmt.Errorf("%w: %w", transport.ErrCertificate, err)
+	}
 	return nil
 }
 
-// pollInterval is how often the revocation file is checked for changes.
+// pollInterval is how often the revocation file and the CA file are checked for changes.
 const pollInterval = 2 * time.Second
 
-// Follow polls the revocation file until ctx is done, and calls changed after each change.
-func (r *Revoked) Follow(ctx context.Context, changed func()) {
-	if r.path == "" {
+// Follow polls the revocation file and the CA file until ctx is done. It calls recheck each time,
+// because certificates also expire while no file changes.
+func (r *Revoked) Follow(ctx context.Context, recheck func()) {
+	if r.path == "" && r.set == nil {
 		return
 	}
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	logged := ""
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
+	for logged := ""; syncx.Sleep(ctx, pollInterval); {
+		if r.set != nil {
+			r.set.reloadRoots()
 		}
-		l, err := r.read()
-		switch {
-		case err != nil:
-			if logged != err.Error() {
-				r.log.Error("the list of revoked members cannot be read; the one before holds", "error", err)
-			}
+		switch err := r.reload(); {
+		case err == nil:
+			logged = ""
+		case logged != err.Error():
+			r.log.Error("the list of revoked members cannot be read; the one before holds", "error", err)
 			logged = err.Error()
-			continue
-		case !bytes.Equal(l.text, r.now.Load().text):
-			r.now.Store(l)
-			r.log.Info("members and certificates are revoked by a new list", "members", len(l.members), "certificates", len(l.serials))
-			changed()
 		}
-		logged = ""
+		recheck()
 	}
+}
+
+// reload reads the revocation file again, and uses it if it has changed.
+func (r *Revoked) reload() error {
+	l, err := r.read()
+	if err == nil && !bytes.Equal(l.text, r.now.Load().text) {
+		r.now.Store(l)
+		r.log.Info("members and certificates are revoked by a new list",
+			"members", len(l.members), "certificates", len(l.serials))
+	}
+	return err
 }

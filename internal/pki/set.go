@@ -3,9 +3,8 @@ package pki
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
-	"os"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,7 +19,7 @@ type Files struct{ CA, Cert, Key string }
 // used in that case.
 type Set struct {
 	log   hclog.Logger
-	roots reloader[x509.CertPool]
+	roots reloader[authorities]
 	cert  reloader[tls.Certificate]
 }
 
@@ -35,17 +34,7 @@ const expiresSoon = 7 * 24 * time.Hour
 // Load accepts a certificate that Verify would reject, because the clock may be wrong at startup.
 func Load(f Files, check func(*x509.Certificate) error, log hclog.Logger) (*Set, error) {
 	c := &Set{log: log}
-	c.roots.read = func() (*x509.CertPool, error) {
-		pem, err := os.ReadFile(f.CA)
-		if err != nil {
-			return nil, err
-		}
-		pool := x509.NewCertPool()
-		if !pool.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s holds no certificate", f.CA)
-		}
-		return pool, nil
-	}
+	c.roots.read = func() (*authorities, error) { return readAuthorities(f.CA, c.roots.last.Load()) }
 	c.cert.read = func() (*tls.Certificate, error) {
 		pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 		if err != nil {
@@ -75,12 +64,14 @@ func Load(f Files, check func(*x509.Certificate) error, log hclog.Logger) (*Set,
 }
 
 // Roots returns the trusted CAs.
-func (c *Set) Roots() *x509.CertPool {
-	pool, err := c.roots.get()
+func (c *Set) Roots() *x509.CertPool { return c.reloadRoots().pool }
+
+func (c *Set) reloadRoots() *authorities {
+	roots, err := c.roots.get()
 	if err != nil && c.roots.isNew(err.Error()) {
 		c.log.Warn("CA file cannot be used: the last one stays in use", "error", err)
 	}
-	return pool
+	return roots
 }
 
 // Certificate reloads and returns the TLS certificate. If its files cannot be used, it logs a
@@ -90,10 +81,64 @@ func (c *Set) Certificate() *tls.Certificate {
 	if err != nil && c.cert.isNew(err.Error()) {
 		c.log.Warn("certificate cannot be used: the last one stays in use", "error", err)
 	}
-	if end := cert.Leaf.NotAfter; err == nil && time.Until(end) < expiresSoon && c.cert.isNew(end.String()) {
-		c.log.Warn("certificate expires soon: replace its files, no restart is needed", "expires", end.Format(time.RFC3339))
+	first := c.ownFirstToExpire(cert)
+	if end := first.NotAfter; err == nil && time.Until(end) < expiresSoon && c.cert.isNew(end.String()) {
+		c.log.Warn("certificate expires soon: replace its files, no restart is needed",
+			"subject", first.Subject.CommonName, "expires", end.Format(time.RFC3339))
 	}
 	return cert
+}
+
+// Expiry reloads the files, and returns the first expiry in the chain of the certificate: that of
+// the certificate itself, of an intermediate CA, or of the root.
+func (c *Set) Expiry() time.Time {
+	c.reloadRoots()
+	return c.ownFirstToExpire(c.Certificate()).NotAfter
+}
+
+// ownFirstToExpire returns the certificate in the chain of cert that expires first, or has expired.
+func (c *Set) ownFirstToExpire(cert *tls.Certificate) *x509.Certificate {
+	chain, _ := parseChain(cert) // the leaf remains, and peers report the rest
+	first, err := c.verify(chain)
+	if err != nil {
+		// An expired root is in no chain now, but it was when the certificate was issued.
+		first, err = firstToExpire(chain, c.Roots(), cert.Leaf.NotBefore)
+	}
+	if err != nil {
+		return slices.MinFunc(chain, compareExpiry)
+	}
+	return first
+}
+
+// verify is firstToExpire with the trusted CAs at the present time. It reads no file and checks no
+// signature for a chain that has passed before, and has not expired.
+func (c *Set) verify(chain []*x509.Certificate) (*x509.Certificate, error) {
+	now := time.Now()
+	if first := c.roots.last.Load().cached(chain[0]); first != nil && !now.After(first.NotAfter) {
+		return first, nil
+	}
+	roots := c.reloadRoots() // the chain may be that of a CA which was added a moment ago
+	first, err := firstToExpire(chain, roots.pool, now)
+	if err == nil {
+		roots.remember(chain[0], first)
+	}
+	return first, err
+}
+
+// checkPeer returns an error if the peer of an open connection is no longer trusted, because a
+// certificate in its chain has expired, or its CA was dropped.
+func (c *Set) checkPeer(chain []*x509.Certificate, isMember bool) error {
+	_, err := c.verify(chain)
+	if err == nil || !isMember {
+		return err
+	}
+	// If this member's own certificate fails too, its CA file or its clock is probably wrong. No new
+	// connection can be made then, so closing those between members would stop the cluster.
+	own, _ := parseChain(c.cert.last.Load())
+	if _, rejected := c.verify(own); rejected != nil {
+		return nil
+	}
+	return err
 }
 
 // mayReplace returns an error if next must not replace the current certificate, because peers
@@ -113,32 +158,17 @@ func (c *Set) mayReplace(next *tls.Certificate) error {
 
 // Verify returns an error unless cert has a chain to one of the roots that is valid at time at.
 func Verify(cert *tls.Certificate, roots *x509.CertPool, at time.Time) error {
-	// By default x509 requires the usage ServerAuth, which only the certificates of members have.
-	o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), CurrentTime: at,
-		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
-	for _, der := range cert.Certificate[1:] {
-		between, err := x509.ParseCertificate(der)
-		if err != nil {
-			return err
-		}
-		o.Intermediates.AddCert(between)
-	}
-	_, err := cert.Leaf.Verify(o)
+	chain, err := parseChain(cert)
 	if err == nil {
-		return nil
-	}
-	// x509 errors contain the current time, which would defeat the deduplication of log lines.
-	// Return errors with a stable text instead.
-	var invalid x509.CertificateInvalidError
-	if errors.As(err, &invalid) && invalid.Reason == x509.Expired {
-		x := invalid.Cert
-		return fmt.Errorf("certificate %q has expired or is not valid yet: it is valid from %s to %s",
-			x.Subject.CommonName, x.NotBefore.Format(time.RFC3339), x.NotAfter.Format(time.RFC3339))
-	}
-	if errors.As(err, new(x509.UnknownAuthorityError)) {
-		return errors.New("certificate is signed by an unknown authority, or its CA is not valid now")
+		_, err = firstToExpire(chain, roots, at)
 	}
 	return err
+}
+
+// parseChain returns the leaf of cert, and the intermediate CAs that its file has.
+func parseChain(cert *tls.Certificate) ([]*x509.Certificate, error) {
+	between, err := x509.ParseCertificates(slices.Concat(cert.Certificate[1:]...))
+	return append([]*x509.Certificate{cert.Leaf}, between...), err
 }
 
 // reloader reloads a certificate or a CA pool from its file at each use, and caches the last one

@@ -110,7 +110,7 @@ var (
 	metricBad            = counter("transport_bad_frames_total", "Connections that were closed because of an invalid frame.")
 	metricReconnects     = counter("transport_reconnects_total", "Connections that were reestablished.")
 	metricCertificate    = gauge("certificate_expires_seconds",
-		"Seconds until this member's certificate expires. Without TLS there is none.")
+		"Seconds until this member's certificate, or a CA in its chain, expires. Without TLS there is none.")
 	metricConnections = gauge("transport_connections", "Open connections of the transport.")
 	metricMemory      = gauge("memory_used_ratio",
 		"Share of the memory limit that is in use after a garbage collection; 0 without a limit.")
@@ -286,6 +286,6 @@ func (r *Reporter) transport(put func(*Metric, float64, ...string)) {
 	put(metricReconnects, float64(t.Reconnects))
 	put(metricConnections, float64(t.Open))
 	if r.TLS != nil {
-		put(metricCertificate, time.Until(r.TLS.Certificate().Leaf.NotAfter).Seconds())
+		put(metricCertificate, time.Until(r.TLS.Expiry()).Seconds())
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/budget"
 	"chainmail/internal/detector"
 	"chainmail/internal/peer"
+	"chainmail/internal/pki"
 	"chainmail/transport"
 )
 
@@ -45,7 +46,7 @@ type Config struct {
 	Clock    Clock
 	Caller   *calls.Caller // provides the statistics of calls and the memory usage
 	Host     *host.Host
-	TLS      *transport.TLS             // nil: without TLS
+	TLS      *pki.Set                   // nil: without TLS
 	Accounts map[string]*budget.Account // by the names that metrics show
 }
 
