@@ -11,7 +11,6 @@ import (
 )
 
 // Overview describes the health and current activity of a cluster, for the web console.
-// It includes the caller's access level, which determines the actions on offer.
 type Overview struct {
 	Health StatusProblem `json:"health"` // the first of Status.Problems, or one with the level good
 	Status Status        `json:"status"`

@@ -121,11 +121,14 @@ func TestOverviewIsShared(t *testing.T) {
 func TestConsole(t *testing.T) {
 	s := http.StripPrefix("/ops", NewServer(devNode(t), Options{Grants: Grants{{Token: HashToken(readToken), Right: Read}}}))
 	for path, want := range map[string]int{"/ops/ui/": http.StatusOK, "/ops/ui/console.js": http.StatusOK,
-		"/ops/ui": http.StatusTemporaryRedirect, "/ops/ui/other": http.StatusTemporaryRedirect} {
+		"/ops/ui": http.StatusTemporaryRedirect, "/ops/ui/other": http.StatusTemporaryRedirect,
+		"/ops/ui/lib/other/": http.StatusTemporaryRedirect} {
 		w := httptest.NewRecorder()
-		s.ServeHTTP(w, httptest.NewRequest("GET", "http://localhost"+path, nil))
+		r := httptest.NewRequest("GET", "http://localhost"+path, nil)
+		s.ServeHTTP(w, r)
 		h, page := w.Header(), w.Body.String()
-		if w.Code != want || want != http.StatusOK && h.Get("Location") != "/ops/ui/" {
+		next, err := r.URL.Parse(h.Get("Location"))
+		if err != nil || w.Code != want || want != http.StatusOK && next.Path != "/ops/ui/" {
 			t.Errorf("%s: %d, %v", path, w.Code, h)
 		}
 		policy := h.Get("Content-Security-Policy")

@@ -105,6 +105,14 @@ var (
 		summary: "What the members are doing: their load, busy keys, keys that wait, the running change and " +
 			"events. It is at most a second old.",
 	})
+	_ = jsonRoute((*actorHandlers).allowed, route{
+		pattern: "GET /v1/allowed", name: "getAllowed", right: Read, tag: statusTag,
+		summary: "Which actions of the console the caller may take. Any version may change this route.",
+		query: []parameter{
+			optional("type", "string", "With key: list the methods that the caller may call on this key."),
+			optional("key", "string", "The key."),
+		},
+	})
 	ListMembers = jsonRoute((*clusterHandlers).members, route{
 		pattern: "GET /v1/members", name: "listMembers", right: Read, tag: statusTag,
 		summary: "Status of each member",

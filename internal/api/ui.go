@@ -29,7 +29,9 @@ func (s *Server) ui(w http.ResponseWriter, r *http.Request) error {
 	}
 	data, err := consoleFiles.ReadFile(name)
 	if err != nil {
-		http.Redirect(w, r, withMountPrefix(r, "/ui/"), http.StatusTemporaryRedirect)
+		// The location is relative, because a proxy may have removed a prefix. http.Redirect would resolve it.
+		w.Header().Set("Location", strings.Repeat("../", strings.Count(r.URL.EscapedPath(), "/")-1)+"ui/")
+		w.WriteHeader(http.StatusTemporaryRedirect)
 		return nil
 	}
 	h := w.Header()
