@@ -1,11 +1,15 @@
 package server
 
 import (
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -63,6 +67,64 @@ func TestBulkCommandsWaitOutOverload(t *testing.T) {
 			if n := m.refused.Load(); code != x.code || !strings.Contains(out.String(), x.says) || n == 0 || n > maxAttempts {
 				t.Errorf("%s: got code %d after %d refusals, want %d and %q:\n%s", x.line, code, n, x.code, x.says, &out)
 			}
+		}
+	})
+}
+
+// bodyLimit is a proxy that refuses bodies above 1 MiB, as nginx does by default.
+type bodyLimit struct {
+	http.RoundTripper
+	refused atomic.Int64
+}
+
+func (p *bodyLimit) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.ContentLength <= 1<<20 {
+		return p.RoundTripper.RoundTrip(r)
+	}
+	p.refused.Add(1)
+	out := httptest.NewRecorder()
+	out.WriteHeader(http.StatusRequestEntityTooLarge)
+	return out.Result(), nil
+}
+
+func TestBulkCommandsThroughABodyLimit(t *testing.T) {
+	inScene(t, 1, func(t *testing.T, s *scene) {
+		file, saved := filepath.Join(t.TempDir(), "rows"), filepath.Join(t.TempDir(), "snapshot")
+		random := rand.NewChaCha8([32]byte{})
+		writeRows := func(n, size int) {
+			var rows []byte
+			for i := range n {
+				value := make([]byte, size)
+				random.Read(value)
+				rows = fmt.Appendf(rows, `{"key":"%d","value_base64":%q}`+"\n", i, base64.StdEncoding.EncodeToString(value))
+			}
+			if err := os.WriteFile(file, rows, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		proxy := &bodyLimit{RoundTripper: s}
+		expect := func(line string, want int, says string) {
+			t.Helper()
+			var out strings.Builder
+			code := cliOver(proxy, &out, &out).run(t.Context(), append(strings.Fields(line), "--http-addr", "inside://localhost"))
+			if code != want || !regexp.MustCompile(says).MatchString(out.String()) {
+				t.Errorf("%s: got code %d, want %d and %q:\n%s", line, code, want, says, &out)
+			}
+		}
+		writeRows(12, 100<<10)
+		expect("kv import "+file, exitOK, "12 rows")
+		expect("snapshot save "+saved, exitOK, "kv")
+		expect("snapshot restore "+saved, exitOK, "12 keys had the same state")
+		if n := proxy.refused.Load(); n > 0 {
+			t.Errorf("got %d refusals, want batches that fit", n)
+		}
+
+		writeRows(1, 1<<20)
+		expect("kv import "+file, exitFailed, "Next: .*client_max_body_size")
+		s.do("cluster kv import " + file)
+		expect("snapshot save --overwrite "+saved, exitOK, "kv")
+		for range 2 { // the second finds the messages paused
+			expect("snapshot restore "+saved, exitFailed, "Next: .*client_max_body_size.*cluster messages resume")
 		}
 	})
 }

@@ -35,6 +35,15 @@ func (c *cli) defaultTimeout(cmd *cobra.Command, d time.Duration) {
 	}
 }
 
+// afterProxyHint returns the advice to repeat a command that has failed with err. If a proxy would refuse
+// it again, the remedy for that comes first.
+func afterProxyHint(err error, repeat string) string {
+	if p, ok := errors.AsType[*api.Problem](err); ok && api.IsFromProxy(err) && !p.UnknownOutcome {
+		return p.Hint + "; then " + repeat
+	}
+	return repeat
+}
+
 // imported is the output of "kv import": the number of rows stored, and the time taken.
 type imported struct {
 	Imported int     `json:"imported"`
@@ -74,7 +83,7 @@ func kvImportCmd(c *cli) *cobra.Command {
 					"imported %s: %w", plural.Of(n, "row", "rows"), err)
 			}
 			if err != nil {
-				return fail(exitFailed, "run the same import again: it writes the same values",
+				return fail(exitFailed, afterProxyHint(err, "run the same import again: it writes the same values"),
 					"imported %s: %w", plural.Of(n, "row", "rows"), err)
 			}
 			out := imported{n, time.Since(began).Seconds()}

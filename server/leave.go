@@ -71,6 +71,7 @@ func planWarnings(ctx context.Context, cl *api.Client, q admin.ChangeRequest) ad
 
 // submitLeave asks the member to submit q, which removes it.
 func submitLeave(ctx context.Context, cl *api.Client, q admin.ChangeRequest) error {
+	ctx = api.CallOptions{Member: q.Remove[0]}.In(ctx)
 	_, err := api.Leave.Query(url.Values{"accept": {strings.Join(q.Accept, ",")}}).Call(ctx, cl, nil)
 	switch refusal, _ := errors.AsType[*api.Problem](err); {
 	case refusal == nil:

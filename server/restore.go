@@ -166,7 +166,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	case !isFound && len(args) > 1:
 		return restored{}, usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
-	r := restorer{cli: c, client: cl, options: o, clusterVersion: version, hasMethod: hasMethod,
+	r := restorer{cli: c, client: cl, options: o, clusterVersion: version, hasMethod: hasMethod, wasPaused: p.Delivery.Paused,
 		done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing)), flaw: x.flaw()}}
 	// restoreAll resumes what it pauses, so it must not touch a pause that was there before. A single
 	// key is restored in one write, and needs no pause, unless an imported record could send it a call before.
@@ -253,6 +253,7 @@ type restorer struct {
 	options        api.RestoreOptions
 	clusterVersion int // of the snapshot's pages
 	hasMethod      snapshot.HasMethod
+	wasPaused      bool // the delivery of durable messages, before the restore
 
 	mu   sync.Mutex
 	done restored
@@ -268,9 +269,7 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 		return err
 	}
 	var err error
-	hint := repeatHint(r.options)
 	if pause {
-		hint += "; durable messages stay paused until you run: cluster messages resume"
 		err = control(api.PauseMessages)
 	}
 	// The records of outcomes come first. A restored actor may get the repeat of a call with an
@@ -287,6 +286,10 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 		err = control(api.ResumeMessages)
 	}
 	if err != nil && !r.options.DryRun {
+		hint := afterProxyHint(err, repeatHint(r.options))
+		if pause || r.wasPaused {
+			hint += "; durable messages stay paused until you run: cluster messages resume"
+		}
 		return fail(exitFailed, hint, "%s restored: %w", plural.Of(r.done.Written, "key was", "keys were"), err)
 	}
 	return err
@@ -345,7 +348,8 @@ func (r *restorer) restore(ctx context.Context, path string, o api.RestoreOption
 		}
 	}
 	send := func(ctx context.Context, keys []snapshot.Key) error { return r.send(ctx, keys, o) }
-	return api.SendBatches(ctx, wanted, snapshot.Size, send)
+	size := func(k snapshot.Key) int { return len(k.Type) + len(k.Key) + snapshot.Size(k) }
+	return api.SendBatches(ctx, wanted, size, send)
 }
 
 func (r *restorer) send(ctx context.Context, keys []snapshot.Key, o api.RestoreOptions) error {

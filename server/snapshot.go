@@ -209,11 +209,12 @@ var errFinalized = errors.New("an upgrade was finalized during the save")
 func (c *cli) currentPlacement(ctx context.Context, cl *api.Client) (membership.Placement, error) {
 	first, done := context.WithTimeout(ctx, c.timeout)
 	defer done()
-	_, err := api.GetCurrentStatus.Call(first, cl, nil)
-	if why, ok := errors.AsType[*api.Problem](err); err != nil && (!ok || exitCodeOf(why) != exitNoLeader) {
-		return membership.Placement{}, err
+	// This is one request, because a load balancer could pass a second one to a member that lags.
+	p, err := api.GetCurrentPlacement.Call(first, cl, nil)
+	if why, ok := errors.AsType[*api.Problem](err); ok && exitCodeOf(why) == exitNoLeader {
+		return c.placement(ctx, cl)
 	}
-	return c.placement(ctx, cl)
+	return p, err
 }
 
 // uncoordinatedSuffix ends the name of a snapshot that is saved without a leader. That may rescue the keys of a

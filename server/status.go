@@ -1,16 +1,12 @@
 package server
 
 import (
-	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
-	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -186,35 +182,20 @@ func eventsCmd(c *cli) *cobra.Command {
 	follow := cmd.Flags().Bool("follow", false, "continue with new events")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			body, err := cl.Stream(ctx, api.StreamEvents.Query(url.Values{"follow": {fmt.Sprint(*follow)}}).Path())
-			if err != nil {
-				return err
+			events := func(yield func(admin.Event, error) bool) {
+				isFirst := true
+				for e, err := range cl.Events(ctx, *follow) {
+					if isFirst && e.Seq > 1 {
+						c.say("%s no longer kept", plural.Of(e.Seq-1, "older event is", "older events are"))
+					}
+					isFirst = false
+					if !yield(e, err) {
+						return
+					}
+				}
 			}
-			defer body.Close()
-			lines := bufio.NewScanner(body)
-			for first := true; lines.Scan(); {
-				data, ok := strings.CutPrefix(lines.Text(), "data: ")
-				if !ok {
-					continue
-				}
-				var e admin.Event
-				if err := json.Unmarshal([]byte(data), &e); err != nil {
-					return err
-				}
-				if first && e.Seq > 1 {
-					c.say("%s no longer kept", plural.Of(e.Seq-1, "older event is", "older events are"))
-				}
-				first = false
-				if c.format != formatTable {
-					fmt.Fprintln(c.stdout, data)
-					continue
-				}
-				fmt.Fprintf(c.stdout, "%s  %s\n", e.At.Format(time.RFC3339), oneLine(e.Text))
-			}
-			if ctx.Err() != nil { // a signal is the normal end of --follow
-				return nil
-			}
-			return lines.Err()
+			line := func(e admin.Event) string { return e.At.Format(time.RFC3339) + "  " + oneLine(e.Text) }
+			return printStream(ctx, c, events, 0, line)
 		})
 	}
 	return cmd

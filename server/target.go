@@ -104,16 +104,7 @@ func (t *targetChange) advance(ctx context.Context) (isDone bool, err error) {
 func (t *targetChange) currentPlacement(ctx context.Context) (membership.Placement, error) {
 	ctx, done := context.WithTimeout(ctx, t.cli.timeout)
 	defer done()
-	s, err := api.GetCurrentStatus.Call(ctx, t.client, nil)
-	if err != nil {
-		return membership.Placement{}, err
-	}
-	var p membership.Placement
-	err = poll(ctx, func() (bool, error) { // behind a load balancer, another member may answer
-		p, err = api.GetPlacement.Call(ctx, t.client, nil)
-		return p.Version >= s.Version, err
-	})
-	return p, err
+	return api.GetCurrentPlacement.Call(ctx, t.client, nil)
 }
 
 // submit submits the request, which p calls for, and waits for its change.

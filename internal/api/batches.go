@@ -16,9 +16,9 @@ import (
 
 const (
 	// maxBatchKeys and maxBatchBytes limit one request of a restore or an import. A larger key is
-	// sent alone.
+	// sent alone. In base64, a batch stays below the 1 MiB that nginx allows by default.
 	maxBatchKeys  = 1024
-	maxBatchBytes = 1 << 20
+	maxBatchBytes = 640 << 10
 	// maxBatchesInFlight is the number of such requests that a client sends concurrently.
 	maxBatchesInFlight = 4
 	// maxWritesPerBatch is the number of keys that a member writes concurrently for one request.
@@ -28,8 +28,8 @@ const (
 )
 
 // SendBatches groups keys into batches that fit in a request, and calls send for several batches
-// concurrently. size returns the bytes of a key. SendBatches stops at the first error of keys or
-// send, and returns it once all calls of send have returned.
+// concurrently. size returns the bytes of a key, with its name. SendBatches stops at the first error of
+// keys or send, and returns it once all calls of send have returned.
 func SendBatches[K any](ctx context.Context, keys iter.Seq2[K, error], size func(K) int,
 	send func(context.Context, []K) error,
 ) error {

@@ -13,9 +13,11 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"chainmail/coordinator"
@@ -23,7 +25,6 @@ import (
 	"chainmail/internal/dns"
 	"chainmail/internal/syncx"
 	"chainmail/rpc"
-	"chainmail/transport"
 )
 
 // ErrNoEndpoint is returned if no endpoint could be reached.
@@ -71,9 +72,19 @@ func NewClient(endpoints []string, token string, transport *http.Transport) *Cli
 	// With ALPN, a cluster port refuses the protocol. Without, it would seem to refuse the certificate.
 	transport.TLSClientConfig = cmp.Or(transport.TLSClientConfig.Clone(), &tls.Config{})
 	transport.TLSClientConfig.NextProtos = []string{"http/1.1"}
-	c := &Client{http: &http.Client{Transport: transport}, token: token}
+	c := &Client{http: &http.Client{Transport: transport, CheckRedirect: checkRedirect}, token: token}
 	c.SetEndpoints(endpoints)
 	return c
+}
+
+// checkRedirect does not follow a redirect that changes the method, as that of a proxy from HTTP to HTTPS
+// does. A DELETE would become a GET, and seem to succeed.
+func checkRedirect(next *http.Request, earlier []*http.Request) error {
+	const maxRedirects = 10
+	if next.Method != earlier[0].Method || len(earlier) >= maxRedirects {
+		return http.ErrUseLastResponse
+	}
+	return nil
 }
 
 // Close closes the idle connections.
@@ -170,12 +181,12 @@ func (c *Client) SkipSilent(ctx context.Context) {
 	for _, base := range bases {
 		try, done := context.WithTimeout(ctx, wait)
 		resp, err := c.send(try, http.MethodGet, base, base+Livez.Path(), nil, nil)
-		if err == nil { // any answer will do
+		if err == nil {
 			io.Copy(io.Discard, resp.Body) // keeps the connection usable
 			resp.Body.Close()
 		}
 		done()
-		if err == nil {
+		if err == nil && !isGatewayFailure(resp.StatusCode) { // any answer of a member will do
 			return
 		}
 		c.demote(base)
@@ -250,6 +261,8 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 			return err
 		}
 	}
+	deadline, bounded := ctx.Deadline()
+	minAttempt := min(2*responseMargin, time.Until(deadline)/4)
 	tried, delay := 0, retryDelay
 	var memberErr error // last error from a member; more useful than a timeout or a connection error
 	for {
@@ -263,6 +276,9 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 			// retries the request itself after a lost connection, and reports only the error of
 			// the last attempt.
 			h[strings.ToLower(idHeader)] = []string{key}
+		}
+		if member := optionsOf(ctx).Member; member != "" {
+			h.Set(memberHeader, member)
 		}
 		switch {
 		case id == "":
@@ -290,18 +306,19 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 			err = memberErr
 		}
 		c.demote(bases[0])
+		if memberErr != nil && bounded && time.Until(deadline) < minAttempt {
+			// It is too late for another attempt, at any endpoint. Its timeout would hide this error,
+			// and leave the outcome of a write unknown.
+			return unknownIf(uncertain, memberErr)
+		}
 		tried++
 		if tried < len(bases) && ctx.Err() == nil { // pause only after each endpoint has been tried
 			continue
 		}
 		tried = 0
 		// Without a deadline, nothing would end the retries, so each endpoint gets only one attempt.
-		deadline, bounded := ctx.Deadline()
 		if !bounded || c.FailFast && errors.Is(err, ErrNoEndpoint) {
 			return unknownIf(uncertain, err)
-		}
-		if memberErr != nil && time.Until(deadline) < responseMargin {
-			return unknownIf(uncertain, memberErr) // too late for another attempt; its timeout would hide this error
 		}
 		if !syncx.Sleep(ctx, delay) {
 			return unknownIf(uncertain, err)
@@ -336,13 +353,6 @@ func unknownIf(uncertain bool, err error) error {
 // handlerCodes are the API error codes that only an actor's handler produces. They prove that a
 // call has run, so its outcome is known.
 var handlerCodes = []string{"handler-failed", "not-found", "stamp-mismatch", "duplicate", "compacted"}
-
-// errNotSent wraps a transport error after which the request certainly had no effect: the endpoint
-// was not reached, or the request is read-only. It matches ErrNoEndpoint.
-type errNotSent struct{ err error }
-
-func (e *errNotSent) Error() string   { return e.err.Error() }
-func (e *errNotSent) Unwrap() []error { return []error{ErrNoEndpoint, e.err} }
 
 // mayRetry reports whether a request that failed with err may be retried, possibly at another
 // member.
@@ -391,8 +401,13 @@ func (c *Client) attempt(ctx context.Context, method, base, path string, h http.
 	if err != nil {
 		return err
 	}
+	if resp.StatusCode == http.StatusRequestEntityTooLarge && h.Get(encodingHeader) == "" && decodeProblem(b) == nil {
+		// Compressed, base64 takes hardly more than its bytes, so the body may fit the proxy's limit.
+		h.Set(encodingHeader, gzipEncoding)
+		return c.attempt(ctx, method, base, path, h, compress(payload), out)
+	}
 	if resp.StatusCode >= 300 {
-		return problemIn(base, resp.Status, b, modifies(method, path))
+		return responseError(method, path, base, resp, b)
 	}
 	if out == nil {
 		return nil
@@ -415,45 +430,19 @@ const binaryMedia = "application/octet-stream"
 // modifies reports whether a request may modify state. Some use POST only because they have a body.
 func modifies(method, path string) bool {
 	path, _, _ = strings.Cut(path, "?")
-	return method != http.MethodGet && !strings.HasSuffix(path, ":plan") && path != readSnapshotPath
-}
-
-// problemIn decodes the Problem in the body of an error response. If the response did not come
-// from the API, it derives a Problem from the status and the body. A 5xx response of that kind to
-// a modifying request (modifies is true) has an unknown outcome: an application's server sends one
-// after a panic, and a proxy after losing its connection.
-func problemIn(base, status string, body []byte, modifies bool) *Problem {
-	p := &Problem{}
-	switch {
-	case json.Unmarshal(body, p) == nil && p.Code != "":
-		return p
-	case strings.HasPrefix(base, "http://") && bytes.Contains(body, []byte("HTTPS")):
-		// net/http rejects a plaintext request to a TLS port before the API sees it. Only the text
-		// of the body shows the reason.
-		return problem("needs-tls", "the API at %s uses TLS, but the request did not", strings.TrimPrefix(base, "http://"))
-	}
-	if strings.HasPrefix(status, "421 ") { // a cluster port answers so, and says that in the body
-		return wrongPort("%s answered %s: %.200s", base, status, bytes.TrimSpace(body))
-	}
-	if modifies && strings.HasPrefix(status, "5") {
-		return problem("unknown-outcome", "%s answered %s: %.200s", base, status, bytes.TrimSpace(body))
-	}
-	if strings.HasPrefix(status, "404 ") {
-		return problem("no-api", "%s does not serve the API of a cluster at this address: it answered %s", base, status)
-	}
-	return problem("internal", "%s answered %s: %.200s", base, status, bytes.TrimSpace(body))
-}
-
-// wrongPort returns the error for an endpoint that is not the HTTP port.
-func wrongPort(format string, args ...any) *Problem {
-	p := problem("no-api", format, args...)
-	p.Hint = "set --http-addr to the HTTP port, which is 8620 by default"
-	return p
+	// A key or an actor's method may end with the same text.
+	isPlan := method == http.MethodPost && strings.HasSuffix(path, ":plan") && !strings.HasPrefix(path, actorsPath)
+	return method != http.MethodGet && !isPlan && path != readSnapshotPath
 }
 
 // send sends one HTTP request to one endpoint, with the client's bearer token and without retries.
 // The caller closes the response body.
 func (c *Client) send(ctx context.Context, method, base, target string, h http.Header, payload []byte) (*http.Response, error) {
+	var isConnecting atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { isConnecting.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { isConnecting.Store(false) },
+	})
 	r, err := http.NewRequestWithContext(ctx, method, target, bytes.NewReader(payload))
 	if err != nil {
 		return nil, problem("bad-request", "%v", err)
@@ -463,39 +452,13 @@ func (c *Client) send(ctx context.Context, method, base, target string, h http.H
 		r.Header.Set("Authorization", "Bearer "+c.token)
 	}
 	resp, err := c.http.Do(r)
+	if err != nil && isConnecting.Load() {
+		err = connectError{err}
+	}
 	if err != nil {
 		return nil, sendError(method, strings.TrimPrefix(target, base), base, err)
 	}
 	return resp, nil
-}
-
-// CertificateRefused reports whether err means that a member aborted the TLS handshake because the
-// client certificate was missing or invalid. The request was then not executed.
-func CertificateRefused(err error) bool {
-	var op *net.OpError // package tls has no exported type for alerts over TCP
-	return errors.As(err, &op) && op.Op == "remote error" &&
-		slices.ContainsFunc(certificateAlerts, func(alert tls.AlertError) bool { return op.Err.Error() == alert.Error() })
-}
-
-// certificateAlerts are bad_certificate, unsupported_certificate, certificate_revoked, certificate_expired,
-// certificate_unknown, unknown_ca and certificate_required; see RFC 8446, section 6.
-var certificateAlerts = []tls.AlertError{42, 43, 44, 45, 46, 48, 116}
-
-// sendError classifies a transport error: either the request had no effect, or its outcome is
-// unknown.
-func sendError(method, path, base string, err error) error {
-	if transport.IsClusterPort(err) {
-		return wrongPort("%s is the cluster port of a member, not its HTTP port", base)
-	}
-	var op *net.OpError
-	handshakeFailed := CertificateRefused(err) || errors.Is(err, http.ErrSchemeMismatch) ||
-		errors.As(err, new(*tls.CertificateVerificationError))
-	if errors.As(err, &op) && op.Op == "dial" || handshakeFailed || !modifies(method, path) {
-		return &errNotSent{fmt.Errorf("%s: %w", base, err)}
-	}
-	p := problem("unknown-outcome", "%s did not answer: %v", base, err)
-	p.Silent = errors.Is(err, context.DeadlineExceeded)
-	return p
 }
 
 // withGrowingTimeout calls f, and retries at the next endpoint while f times out or fails with

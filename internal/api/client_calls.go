@@ -20,6 +20,8 @@ var (
 	GetLocalStatus = GetStatus.Query(url.Values{"local": {"true"}})
 	// GetCurrentStatus is like GetLocalStatus, but the queried member first catches up with the leader.
 	GetCurrentStatus = GetStatus.Query(url.Values{"local": {"true"}, "current": {"true"}})
+	// GetCurrentPlacement is like GetPlacement, but the queried member first catches up with the leader.
+	GetCurrentPlacement = GetPlacement.Query(url.Values{"current": {"true"}})
 )
 
 // Submit starts a membership change. If q has no idempotency key, Submit generates one, so that
@@ -36,17 +38,16 @@ func (c *Client) Progress(ctx context.Context, id string) (admin.ChangeProgress,
 	return GetProgress.At(cmp.Or(id, "running")).Call(ctx, c, nil)
 }
 
-// CallOptions set the idempotency key and the TTL of a Client's writes to actors. The zero value
-// sets neither.
+// CallOptions are the options of a Client's writes. The zero value sets none.
 type CallOptions struct {
-	IdempotencyKey string
-	TTL            time.Duration
+	IdempotencyKey string        // for writes to actors
+	TTL            time.Duration // likewise
+	Member         string        // for Leave, which any other member then refuses
 }
 
 type callOptionsKey struct{}
 
-// In attaches o to ctx, so that a Client's writes with the returned context use its idempotency
-// key and TTL.
+// In attaches o to ctx, so that a Client's writes with the returned context use it.
 func (o CallOptions) In(ctx context.Context) context.Context {
 	return context.WithValue(ctx, callOptionsKey{}, o)
 }
@@ -148,7 +149,7 @@ func (c *Client) Stream(ctx context.Context, path string) (io.ReadCloser, error)
 		if err != nil {
 			return nil, sendError(http.MethodGet, path, bases[0], err)
 		}
-		return nil, problemIn(bases[0], resp.Status, b, false)
+		return nil, responseError(http.MethodGet, path, bases[0], resp, b)
 	}
 	return resp.Body, nil
 }

@@ -320,6 +320,11 @@ type Leaving struct {
 }
 
 func (h *clusterHandlers) leave(ctx context.Context, r *http.Request, _ NoBody) (Leaving, error) {
+	if meant := r.Header.Get(memberHeader); meant != "" && meant != h.node.ID() {
+		p := problem("rejected", "no member leaves: the request is for member %.64q, but has reached member %s", meant, h.node.ID())
+		p.Hint = "set --http-addr to the member itself, and not to a load balancer"
+		return Leaving{}, p
+	}
 	if h.opt.Leave == nil {
 		return Leaving{}, problem("rejected",
 			"member %s cannot leave through the API; its program has to call Node.Leave", h.node.ID())

@@ -189,8 +189,8 @@ func successResponse(media string, s *schema.Schema) object {
 // pathParameter matches the placeholders in a route's path, such as {key}.
 var pathParameter = regexp.MustCompile(`\{(\w+)\}`)
 
-const pathParameterText = "Escape it as one segment of the path: / is %2F. Some clients remove the segments . and .. " +
-	"even if they are escaped. For such a key, join the type, the key and the method with %2F instead of /."
+const pathParameterText = "Escape it as one segment of the path: / is %2F. Some clients and proxies remove the segments " +
+	". and .., or merge slashes, even if they are escaped. For such a key, leave its segment out, and send it as ?key=."
 
 // add adds one operation (an HTTP verb and a path) to the OpenAPI document, with its parameters,
 // bodies and security requirements. The caller may change the responses, which are keyed by status.

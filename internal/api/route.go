@@ -148,6 +148,9 @@ func rawRoute[In, Out any, H handlers](
 	if !to.takesIdempotencyKey() {
 		to.handle = refusingIdempotencyKey(to.handle)
 	}
+	if to.message != nil {
+		to.handle = to.decompressing(to.handle)
+	}
 	method, path, _ := strings.Cut(to.pattern, " ")
 	if !modifies(method, path) {
 		to.retry = retryAlways
@@ -168,6 +171,7 @@ func bodyType[T any]() reflect.Type {
 //	page, err := api.Find.At("person", "age").Query(values).Call(ctx, client, nil)
 type Route[In, Out any] struct {
 	method, path, query string
+	key                 string // for the query, if the path cannot have it; see survivesInPath
 	retry               retryPolicy
 }
 
@@ -175,8 +179,13 @@ type Route[In, Out any] struct {
 func (r Route[In, Out]) At(values ...string) Route[In, Out] {
 	for _, value := range values {
 		before, rest, _ := strings.Cut(r.path, "{")
-		_, after, _ := strings.Cut(rest, "}")
-		r.path = before + escapeSegment(value) + after
+		name, after, _ := strings.Cut(rest, "}")
+		if strings.TrimSuffix(name, "...") == keyParameter && !survivesInPath(value) {
+			r.path = strings.TrimSuffix(before, "/") + after
+			r.key = value
+		} else {
+			r.path = before + escapeSegment(value) + after
+		}
 	}
 	return r
 }
@@ -196,10 +205,14 @@ func (r Route[In, Out]) Idempotent() Route[In, Out] {
 
 // Path returns the path with its query.
 func (r Route[In, Out]) Path() string {
-	if r.query == "" {
+	query := r.query
+	if r.key != "" {
+		query = strings.TrimSuffix(keyParameter+"="+url.QueryEscape(r.key)+"&"+query, "&")
+	}
+	if query == "" {
 		return r.path
 	}
-	return r.path + "?" + r.query
+	return r.path + "?" + query
 }
 
 // Call sends in through c, and returns the answer. While a retry is safe, it tries the endpoints in
@@ -221,7 +234,7 @@ func (r Route[In, Out]) Call(ctx context.Context, c *Client, in In) (Out, error)
 // callInto is like Call, but decodes the answer into out. in and out may be nil.
 func (r Route[In, Out]) callInto(ctx context.Context, c *Client, in, out any) error {
 	if r.retry == retrySetting {
-		p, err := GetPlacement.Query(url.Values{currentParameter.name: {"true"}}).Call(ctx, c, nil)
+		p, err := GetCurrentPlacement.Call(ctx, c, nil)
 		if err != nil {
 			return err
 		}

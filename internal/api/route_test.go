@@ -7,9 +7,15 @@ import (
 )
 
 func TestPathEscapesValues(t *testing.T) {
-	got := AskActor.At("{key}", "..", "a/b?").Query(url.Values{"ttl": {"1 s"}}).Path()
-	if want := "/v1/actors/%7Bkey%7D/%2E%2E/a%2Fb%3F?ttl=1+s"; got != want {
-		t.Errorf("got %s, want %s", got, want)
+	ttl := url.Values{"ttl": {"1 s"}}
+	for want, got := range map[string]string{
+		"/v1/actors/%7Bkey%7D/a%2Fb/%2E%2E?ttl=1+s": AskActor.At("{key}", "a/b", "..").Query(ttl).Path(),
+		"/v1/actors/kv/put?key=..&ttl=1+s":          AskActor.At("kv", "..", "put").Query(ttl).Path(),
+		"/v1/states/kv?key=a%2F%2Fb":                GetState.At("kv", "a//b").Path(),
+	} {
+		if got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
 	}
 }
 

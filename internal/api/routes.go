@@ -53,7 +53,7 @@ var (
 	}
 	blockingParameters = []parameter{optional("index", "integer", indexAbout),
 		optional("wait", "string",
-			"How long to wait for that, for example 30s. The default is 5s, and the most is 5m.")}
+			"How long to wait for that, for example 30s. The default is 5s, and the most is 5m, or 45s through a proxy.")}
 )
 
 var (
@@ -132,7 +132,7 @@ var (
 		query:      []parameter{currentParameter, timeoutParameter},
 		isBlocking: true,
 	})
-	StreamEvents = rawRoute[NoBody, NoBody]((*clusterHandlers).events, route{
+	streamEvents = rawRoute[NoBody, NoBody]((*clusterHandlers).events, route{
 		pattern: "GET /v1/events", name: "streamEvents", right: Read, tag: statusTag,
 		summary: "What happened in the cluster, as server-sent events; the data of each is an Event in JSON",
 		query: []parameter{

@@ -79,7 +79,10 @@ type sentEvent struct {
 }
 
 func (e sentEvent) problem() *Problem {
-	return problemIn("the member", "an event", []byte(e.data), false)
+	if p := decodeProblem([]byte(e.data)); p != nil {
+		return p
+	}
+	return problem("internal", "the stream has ended with %.200q", e.data)
 }
 
 // readEvent parses the next server-sent event of a stream. It skips comments.

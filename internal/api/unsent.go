@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -165,6 +166,8 @@ func sendBody(b *budget.Budget, w http.ResponseWriter, r *http.Request, status i
 		}
 	}
 	w.Header().Set("Content-Type", media)
+	// Over HTTP/1.0, as to nginx, only the length shows that a response was cut off.
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
 	m.write(body, func(part []byte) bool { // if this fails, an error cannot reach the caller either
 		_, err := w.Write(part)

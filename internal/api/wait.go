@@ -1,9 +1,7 @@
 package api
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net"
 	"net/http"
@@ -130,6 +128,7 @@ func (l *longRequests) untilClosed(ctx context.Context) (_ context.Context, done
 func setEventStreamHeaders(w http.ResponseWriter) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Accel-Buffering", "no") // or nginx holds events back until its buffer is full
 }
 
 // flush writes text to an event stream and flushes it. It returns false if the caller has
@@ -159,6 +158,9 @@ func (l *longRequests) block(w http.ResponseWriter, r *http.Request) error {
 	wait, err := durationParam(r, "wait", defaultTimeout)
 	if err != nil {
 		return err
+	}
+	if isProxied(r) {
+		wait = min(wait, maxProxiedWait)
 	}
 	if index := uintParam(r, "index", 0); index > 0 {
 		if err := l.await(r, index, wait); err != nil {
@@ -192,45 +194,6 @@ func (l *longRequests) await(r *http.Request, index uint64, wait time.Duration) 
 		case <-l.closed:
 			return nil
 		case <-r.Context().Done():
-			return nil
-		}
-	}
-}
-
-// events streams the cluster events that this member has seen, as server-sent events: the stored
-// ones after ?after=, and then new ones. With ?follow=false it ends after the stored ones.
-func (h *clusterHandlers) events(w http.ResponseWriter, r *http.Request) error {
-	after := uintParam(r, "after", 0)
-	// A HEAD request must end, or it would block the caller's next request on this connection.
-	follow := boolParam(r, "follow", true) && r.Method != http.MethodHead
-	if follow {
-		exit, err := h.long.enterClusterWait(r)
-		if err != nil {
-			return err
-		}
-		defer exit()
-	}
-	setEventStreamHeaders(w)
-	defer limitWrites(w)
-	for {
-		var text bytes.Buffer
-		list, more := h.node.Admin().Events(after)
-		for _, e := range list {
-			b, err := json.Marshal(e)
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(&text, "id: %d\ndata: %s\n\n", e.Seq, b)
-			after = e.Seq
-		}
-		if !flush(w, text.Bytes()) || !follow {
-			return nil
-		}
-		select {
-		case <-more:
-		case <-r.Context().Done():
-			return nil
-		case <-h.long.closed:
 			return nil
 		}
 	}

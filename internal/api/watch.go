@@ -83,7 +83,8 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 }
 
 // watchResumeTimeout is how long a client tries to resume a watch after losing its connection.
-const watchResumeTimeout = 10 * time.Second
+// It outlasts the 10 s for which nginx avoids a member that has failed.
+const watchResumeTimeout = 30 * time.Second
 
 // minHealthyWatch is how long a watch connection must last to count as healthy even without
 // events. After a healthy connection, the client gets the full watchResumeTimeout to reconnect.
@@ -149,25 +150,37 @@ func decodeEvents[T any](events iter.Seq2[sentEvent, error]) iter.Seq2[T, error]
 // follow yields the server-sent events of a stream until it ends, and resumes at another member if
 // the connection fails. The function path returns the URL path that resumes after an event ID.
 func (c *Client) follow(ctx context.Context, from string, path func(from string) string) iter.Seq2[sentEvent, error] {
+	return c.reconnecting(ctx, func(yield func(sentEvent) bool) error {
+		return c.watchOne(ctx, path(from), func(e sentEvent) bool {
+			from = e.id
+			return yield(e)
+		})
+	})
+}
+
+// reconnecting yields the events of connect, and calls it again for the next endpoint while it fails with an
+// error that may pass. connect returns nil if the stream is complete, or if its yield returns false.
+func (c *Client) reconnecting(ctx context.Context, connect func(yield func(sentEvent) bool) error) iter.Seq2[sentEvent, error] {
 	return func(yield func(sentEvent, error) bool) {
 		lastHealthy, fresh := time.Now(), true
 		for tries := 1; ; tries++ {
 			all, began := c.Endpoints(), time.Now()
-			err := c.watchOne(ctx, path(from), func(e sentEvent) bool {
-				from = e.id
+			err := connect(func(e sentEvent) bool {
 				lastHealthy = time.Now()
 				fresh = false
 				return yield(e, nil)
 			})
-			if time.Since(began) > minHealthyWatch { // the connection worked, even if no key changed
+			// The connection worked, even if no key changed. But a proxy may take seconds to refuse one.
+			if time.Since(began) > minHealthyWatch && !IsFromProxy(err) {
 				lastHealthy = time.Now()
 			}
 			switch {
 			case err == nil:
 				return
 			case ctx.Err() != nil, !mayRetry(err, retryAlways), time.Since(lastHealthy) > watchResumeTimeout,
-				c.FailFast && fresh && tries >= len(all):
+				c.FailFast && fresh && tries >= len(all) && !IsFromProxy(err):
 				// FailFast holds only before the first event. Later, a member may just be restarting.
+				// A proxy may choose another member next time.
 				yield(sentEvent{}, err)
 				return
 			}
