@@ -119,6 +119,7 @@ func TestPythonAsksAnotherMember(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), "python3", "-B", "-c", script,
 		answers(503, `{"code": "unavailable", "detail": "it is cut off"}`),
 		answers(503, `{"code": "closed", "detail": "it is closing"}`),
+		answers(502, "<html>Bad Gateway</html>"),
 		answers(200, "7"))
 	cmd.Dir = "python"
 	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "7\n" {

@@ -3,6 +3,8 @@
 GET /v1/openapi.json of a member describes everything else that the API can do.
 """
 
+import contextlib
+import datetime
 import http.client
 import json
 import os
@@ -26,6 +28,19 @@ class Problem(Exception):
         self.unknown_outcome = unknown_outcome  # the call may have taken effect
         self.expired = expired  # a repeat cannot find out any more
 
+    @staticmethod
+    def of(error):
+        """Returns the Problem for an HTTPError, which may come from a proxy."""
+        try:
+            return Problem(**json.load(error))
+        except (ValueError, TypeError, OSError, http.client.HTTPException):
+            if error.code >= 500:  # a member may have got the request
+                return Problem("unknown-outcome", str(error), unknown_outcome=True)
+            return Problem("overloaded" if error.code == 429 else "bad-request", str(error))
+
+    def may_pass(self):
+        return not self.expired and (self.unknown_outcome or self.code in ("unavailable", "closed"))
+
 
 class Cluster:
     def __init__(self, addresses, token="", tls=None):
@@ -34,17 +49,18 @@ class Cluster:
         self.headers = {"Authorization": "Bearer " + token} if token else {}
         self.http = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
 
-    def _send(self, verb, path, body=None, headers={}):
-        """Sends a request to one member. If it cannot serve it, the next request goes to another one."""
+    @contextlib.contextmanager
+    def _open(self, verb, path, body=None, headers={}):
+        """Opens the answer of one member. If it cannot serve the request, the next one goes to another member."""
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.bases[0] + path, data, {**self.headers, **headers}, method=verb)
         try:
             with self.http.open(request, timeout=ATTEMPT) as answer:
-                return json.load(answer)
+                yield answer
         except urllib.error.HTTPError as e:
             if e.code >= 500:  # this member may be closing, or cut off from the others
                 self.bases.append(self.bases.pop(0))
-            raise Problem(**json.load(e)) from None
+            raise Problem.of(e) from None
         except (OSError, http.client.HTTPException) as e:
             self.bases.append(self.bases.pop(0))
             if isinstance(getattr(e, "reason", None), (ConnectionRefusedError, ssl.SSLCertVerificationError)):
@@ -60,27 +76,40 @@ class Cluster:
         return self._repeat("POST", type, key, method, message, {"Idempotency-Key": str(uuid.uuid4())})
 
     def _repeat(self, verb, type, key, method, message, headers):
-        path = "/v1/actors/" + "/".join(quote(x, safe="") for x in (type, key, method))
+        # The key is not in the path, where a proxy could take a//b for a/b.
+        path = "/v1/actors/{}/{}?key={}".format(*(quote(x, safe="") for x in (type, method, key)))
         began, unclear = time.monotonic(), False  # unclear: an attempt may have taken effect
         while True:
             passed = time.monotonic() - began
             try:
-                return self._send(verb, path, message, headers)
+                with self._open(verb, path, message, headers) as answer:
+                    return json.load(answer)
             except Problem as p:
                 unclear = unclear or p.unknown_outcome
-                again = p.unknown_outcome or p.code in ("unavailable", "closed")
-                if p.expired or not again or passed > PATIENCE:
+                if not p.may_pass() or passed > PATIENCE:
                     p.unknown_outcome = unclear and p.code not in ("handler-failed", "not-found", "stamp-mismatch", "duplicate")
                     raise
             time.sleep(0.05)
 
     def events(self, after=0):
         """Yields what happens in the cluster, and waits for more. These are server-sent events."""
-        request = urllib.request.Request(f"{self.bases[0]}/v1/events?after={after}", headers=self.headers)
-        with self.http.open(request) as feed:
-            for line in feed:
-                if line.startswith(b"data: "):
-                    yield json.loads(line[len("data: "):])
+        latest, heard = None, time.monotonic()
+        while True:
+            resumed = latest  # each process numbers the events anew, so their times say where to go on
+            try:
+                with self._open("GET", f"/v1/events?after={0 if resumed else after}") as feed:
+                    for line in feed:
+                        if line.startswith(b"data: ") and line.endswith(b"\n"):
+                            event = json.loads(line[len("data: "):])
+                            at = datetime.datetime.fromisoformat(event["at"])
+                            if not resumed or at > resumed:
+                                latest = max(at, latest or at)
+                                yield event
+                        heard = time.monotonic()
+            except Problem as p:
+                if not p.may_pass() or time.monotonic() - heard > PATIENCE:
+                    raise
+            time.sleep(0.05)
 
 
 def from_environment():
