@@ -131,7 +131,7 @@ const (
 func runbooks(t *testing.T) []string {
 	t.Helper()
 	pages := slices.DeleteFunc(documents(t), func(page string) bool {
-		return !strings.HasPrefix(page, "../docs/operate/") || filepath.Base(page) == "console.md"
+		return !strings.HasPrefix(page, "../docs/operate/") || filepath.Base(page) == "console.md" || page == balancePage
 	})
 	if !slices.Contains(pages, formPage) {
 		t.Fatalf("got the runbooks %q, want %s among them", pages, formPage)

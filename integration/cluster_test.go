@@ -100,6 +100,7 @@ type cluster struct {
 	rows    []rows.Row
 	place   func(i int) *process.Place // where the i-th member runs; nil: on loopback
 	tls     *tls.Config                // of the test's clients; nil: without TLS
+	proxy   string                     // URL through which the load and the mailers call; "": none
 }
 
 // startCluster starts n members that form a cluster.
@@ -222,6 +223,14 @@ func (c *cluster) endpoints() (out []string) {
 	return out
 }
 
+// loadEndpoints returns the addresses that the load and the mailers call.
+func (c *cluster) loadEndpoints() []string {
+	if c.proxy != "" {
+		return []string{c.proxy}
+	}
+	return c.endpoints()
+}
+
 // url returns the address of a member's API.
 func (c *cluster) url(m *process.Member) string {
 	if c.tls != nil {
@@ -279,7 +288,7 @@ func (c *cluster) metric(m *process.Member, name string) (n float64) {
 }
 
 func (c *cluster) clientOf(endpoints ...string) *api.Client {
-	return api.NewClient(endpoints, "", &http.Transport{TLSClientConfig: c.tls})
+	return api.NewClient(endpoints, c.set.Token, &http.Transport{TLSClientConfig: c.tls})
 }
 
 // waitContext returns a context that ends after waitTimeout.
@@ -367,8 +376,8 @@ func (c *cluster) startLoad() { c.t.Helper(); c.startLoadWithTimeout(callTimeout
 
 func (c *cluster) startLoadWithTimeout(timeout time.Duration) {
 	c.t.Helper()
-	c.load = load.Start(c.t.Context(), load.Config{Endpoints: c.endpoints(), Transport: &http.Transport{TLSClientConfig: c.tls},
-		Counters: 200, Rows: c.rows,
+	c.load = load.Start(c.t.Context(), load.Config{Endpoints: c.loadEndpoints(), Transport: &http.Transport{TLSClientConfig: c.tls},
+		Token: c.set.Token, IsBalanced: c.proxy != "", Counters: 200, Rows: c.rows,
 		Writers: 4, Readers: 4, Interval: testenv.ByTier(0, 3*time.Millisecond, time.Millisecond), Seed: 1, Deadline: timeout})
 	c.awaitLoad(500)
 }

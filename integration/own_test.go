@@ -15,7 +15,6 @@ import (
 	"chainmail"
 	"chainmail/coordinator/membership"
 	"chainmail/integration/internal/member/types"
-	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
@@ -61,7 +60,7 @@ func (c *actorCluster) mail(many int, endpoints []string) *mailers {
 	var senders []sender
 	for i := range many {
 		k := i % len(endpoints)
-		client := api.NewClient(append(append([]string(nil), endpoints[k:]...), endpoints[:k]...), "", nil)
+		client := c.clientOf(append(append([]string(nil), endpoints[k:]...), endpoints[:k]...)...)
 		c.t.Cleanup(client.Close)
 		senders = append(senders, func(ctx context.Context, key string, m types.Mail) error {
 			return client.Ask(ctx, "ledger", key, "post", false, m, nil)
@@ -197,19 +196,14 @@ func (c *cluster) ownedKey(typ string, m *process.Member) string {
 
 // Five members are restarted one after the other under load. With a store on disk they only stop
 // and come back. With a store in memory they leave and join again. No caller sees an error, nothing
-// is lost, and no key moves without need.
+// is lost, and no key moves without need. Neither does a caller behind a load balancer see an error.
 func TestRollingRestart(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	t.Run("in place", func(t *testing.T) {
 		c := startActorCluster(t, 5, process.Settings{Store: chainmail.StorePebble})
 		before := c.placement()
-		c.rollingRestart(func(m *process.Member) {
-			c.must(m.Signal(syscall.SIGTERM))
-			c.awaitExit(m)
-			c.must(m.Start())
-			c.client.SetEndpoints(c.endpoints())
-		})
+		c.rollingRestart(c.restart)
 		after := c.placement()
 		if fmt.Sprint(after.Base) != fmt.Sprint(before.Base) || len(after.History) != len(before.History) {
 			t.Errorf("keys have moved: %s, then %s", &before, &after)
@@ -222,6 +216,13 @@ func TestRollingRestart(t *testing.T) {
 		}
 		c.checkActivations(3, 6) // a key moves away from its owner and back; a busy machine may cause another failover
 	})
+	for _, program := range proxies {
+		t.Run("through "+program, func(t *testing.T) {
+			c := startActorCluster(t, 3, securedSettings(t, program))
+			c.proxy = c.startDocumentedProxy(program)
+			c.rollingRestart(c.restart)
+		})
+	}
 	t.Run("leave and join", func(t *testing.T) {
 		c := startActorCluster(t, 5, process.Settings{})
 		before := c.placement()
@@ -242,6 +243,15 @@ func TestRollingRestart(t *testing.T) {
 		}
 		c.checkActivations(3, 6) // a key moves away from its owner and back; a busy machine may cause another failover
 	})
+}
+
+// restart stops a member, and starts it again with its data.
+func (c *cluster) restart(m *process.Member) {
+	c.t.Helper()
+	c.must(m.Signal(syscall.SIGTERM))
+	c.awaitExit(m)
+	c.must(m.Start())
+	c.client.SetEndpoints(c.endpoints())
 }
 
 // checkActivations checks how often each ledger of the mailers was activated. Package chainmailtest checks
@@ -267,7 +277,7 @@ func (c *actorCluster) rollingRestart(restarts ...func(m *process.Member)) {
 	c.t.Helper()
 	c.importRows(500)
 	c.startLoad()
-	l := c.mail(8, c.endpoints())
+	l := c.mail(8, c.loadEndpoints())
 	l.awaitMails(200)
 	for _, restart := range restarts {
 		for _, m := range c.members {

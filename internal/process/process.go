@@ -32,6 +32,7 @@ type Settings struct {
 	Place      *Place   // nil: on loopback
 	Command    []string // arguments before "agent"
 	Certs      string   // directory with ca.pem and the members' certificates, for mutual TLS; "": without TLS
+	Token      string   // the only token, which has the right operate; "": without a token file
 }
 
 // Place describes a separate network for one member, in which the member uses the default ports.
@@ -125,6 +126,13 @@ func (m *Member) Configure(s Settings) error {
 	if s.Certs != "" {
 		in := func(name string) string { return filepath.Join(s.Certs, name+".pem") }
 		fmt.Fprintf(&b, "tls {\n  ca_file   = %q\n  cert_file = %q\n  key_file  = %q\n}\n", in("ca"), in(m.ID), in(m.ID+"-key"))
+	}
+	if s.Token != "" {
+		file := filepath.Join(m.dir, "tokens")
+		if err := os.WriteFile(file, []byte("operate "+s.Token+"\n"), 0o600); err != nil {
+			return err
+		}
+		fmt.Fprintf(&b, "acl {\n  token_file = %q\n}\n", file)
 	}
 	if s.Defaults {
 		// Leave out the short timeouts below, so that the member runs like that of a new user.

@@ -35,6 +35,8 @@ type Config struct {
 	Interval  time.Duration // time between two requests of a worker
 	Deadline  time.Duration // of a request; default 5 s
 	Seed      uint64
+	// IsBalanced says that Endpoints are load balancers, which the members' addresses must not replace.
+	IsBalanced bool
 }
 
 const (
@@ -108,7 +110,9 @@ func Start(ctx context.Context, cfg Config) *Load {
 		l.clients = append(l.clients, cfg.client())
 	}
 	l.spread(cfg.Endpoints)
-	l.wg.Go(l.refresh)
+	if !cfg.IsBalanced {
+		l.wg.Go(l.refresh)
+	}
 	l.wg.Go(l.watchThread)
 	l.wg.Go(l.watchDisk)
 	for i, c := range l.clients {
