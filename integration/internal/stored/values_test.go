@@ -52,6 +52,10 @@ func (c *cluster) checkStates() {
 	c.want("account/ada", ada)(shop.GetAccount.Ask(c.ctx, c, "ada", none))
 	c.want("account/gone", rpc.ErrNotFound)(shop.GetAccount.Ask(c.ctx, c, "gone", none))
 	c.want("pinned key", 13)(shop.Print.Ask(c.ctx, c, "printer@m0", 1))
+	if c.facts.HasVisit {
+		const want = "2027-03-01 00:00:00 in Europe/Oslo, int 3"
+		c.want("visit/spring", want)(shop.DescribeVisit.Ask(c.ctx, c, "spring", none))
+	}
 }
 
 func (c *cluster) checkIndexes() {

@@ -31,6 +31,8 @@ func (g *generator) writeStates() {
 	must(node.KV().Put(ctx, "deleted", []byte("before")))
 	must(shop.Print.Ask(ctx, g, "printer@m0", 12))
 	must(shop.Load.Ask(ctx, g, "flour", "rye"))
+	must(shop.Book.Ask(ctx, g, "spring", "Europe/Oslo"))
+	g.facts.HasVisit = true
 	must(shop.Fill.Ask(ctx, g, "full", shop.Contents{
 		First: 2,
 		Lines: []string{"zero", "one", "two", "three"},

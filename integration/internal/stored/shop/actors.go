@@ -53,6 +53,27 @@ var (
 	})
 )
 
+// Visit is a state whose pages have annotations from cluster version 2 on.
+type Visit struct {
+	At     time.Time
+	Guests any
+}
+
+// The type of visits, and its methods. Book takes the name of a time zone.
+var (
+	Visits = actor.NewType("visit", actor.Options[Visit]{})
+	Book   = actor.Handle(Visits, "book", func(_ context.Context, v *Visit, zone string) (actor.None, error) {
+		location, err := time.LoadLocation(zone)
+		if err == nil {
+			*v = Visit{At: time.Date(2027, time.March, 1, 0, 0, 0, 0, location), Guests: 3}
+		}
+		return actor.None{}, err
+	})
+	DescribeVisit = actor.Query(Visits, "describe", func(_ context.Context, v *Visit, _ actor.None) (string, error) {
+		return fmt.Sprintf("%s in %s, %T %[3]v", v.At.Format(time.DateTime), v.At.Location(), v.Guests), nil
+	})
+)
+
 // Journal is a state with containers and a schema version. It records the messages, reminders and
 // events that it gets.
 type Journal struct {

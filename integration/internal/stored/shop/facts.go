@@ -21,6 +21,7 @@ type Facts struct {
 	LockToken    uint64            `json:"lock_token"`
 	TakenID      uint64            `json:"taken_id"` // with TakenToken, the receipt of an item of the queue
 	TakenToken   uint64            `json:"taken_token"`
+	HasVisit     bool              `json:"has_visit"` // from 0.2.0 on
 }
 
 // Histories describes each order and each of its steps, by names such as "order/ada step pay". It
