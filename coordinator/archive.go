@@ -1,9 +1,9 @@
 package coordinator
 
 import (
-	"errors"
 	"fmt"
-	"os"
+
+	"chainmail/internal/disk"
 )
 
 // A member may run for a while without its data directory, and get its vote back. If the old
@@ -31,32 +31,34 @@ func (c *local) saveIncarnation() error {
 	return nil
 }
 
-// archiveSuffix gives the archived log a name like that of the archived store; see package store.
-const archiveSuffix = ".retired"
+// archiveName gives the archived log a name like that of the archived store; see package store.
+const archiveName = "retired"
 
-// ArchiveLog renames the data directory of a Coordinator to dataDir.retired, if an incarnation that
-// has been replaced was the last to use it. If only the store was swapped, the log is current, and
-// stays. Call it before Open.
+// logDir returns the data directory of a Coordinator. Two files outlive its log, because the member
+// must neither form a new cluster, nor serve under a Raft log that was given up.
+func logDir(dataDir string) disk.Dir {
+	return disk.Dir{FS: disk.OS{}, Path: dataDir, Keep: []string{clusterIDFile, minVersionFile}}
+}
+
+// ArchiveLog moves the Raft log to the subdirectory archive.retired of a Coordinator's data directory,
+// if an incarnation that has been replaced was the last to use it. If only the store was swapped, the
+// log is current, and stays. Call it before Open.
 func ArchiveLog(dataDir string, replaced uint64) error {
 	if last, err := readLine(dataDir, incarnationFile); last != fmt.Sprintf("%x", replaced) || err != nil {
 		return err
 	}
-	clusterID, err := SavedClusterID(dataDir)
-	if err != nil {
-		return err
+	return logDir(dataDir).Archive(archiveName)
+}
+
+// finishArchiveLog completes an ArchiveLog that a crash has interrupted.
+func finishArchiveLog(dataDir string) error {
+	if dataDir == "" {
+		return nil
 	}
-	minVersion, err := readLine(dataDir, minVersionFile)
-	if err != nil {
-		return err
+	if err := logDir(dataDir).Recover(); err != nil {
+		return fmt.Errorf("archive the outdated Raft log: %w", err)
 	}
-	if err := os.RemoveAll(dataDir + archiveSuffix); err != nil {
-		return err
-	}
-	if err := os.Rename(dataDir, dataDir+archiveSuffix); err != nil {
-		return err
-	}
-	// The member must neither form a new cluster, nor serve under a Raft log that was given up.
-	return errors.Join(writeLine(dataDir, clusterIDFile, clusterID), writeLine(dataDir, minVersionFile, minVersion))
+	return nil
 }
 
 // DeleteArchivedLog deletes the directory that ArchiveLog has set aside, if there is one.
@@ -64,5 +66,5 @@ func (c *Coordinator) DeleteArchivedLog() error {
 	if c.cfg.DataDir == "" {
 		return nil
 	}
-	return os.RemoveAll(c.cfg.DataDir + archiveSuffix)
+	return logDir(c.cfg.DataDir).DeleteArchive(archiveName)
 }

@@ -97,6 +97,9 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
+	if err := finishArchiveLog(cfg.DataDir); err != nil {
+		return nil, err
+	}
 	l := &local{
 		cfg: cfg, log: cfg.Logger.Named("coordinator"), process: NewKey(),
 		fsm: newFSM(cfg.Self.Supports), addresses: addressBook{self: cfg.Self}, rpcs: make(chan raft.RPC),

@@ -56,14 +56,7 @@ func readLine(dataDir, name string) (string, error) {
 
 // writeLine writes a small file in a data directory, atomically and durably.
 func writeLine(dataDir, name, line string) error {
-	return disk.Create(filepath.Join(dataDir, name), func(path string) error {
-		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-		if err != nil {
-			return err
-		}
-		_, err = fmt.Fprintln(f, line)
-		return errors.Join(err, f.Sync(), f.Close())
-	})
+	return disk.WriteFile(filepath.Join(dataDir, name), []byte(line+"\n"))
 }
 
 // identity records which cluster this member belongs to, or is trying to join.

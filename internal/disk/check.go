@@ -88,3 +88,15 @@ func Create(path string, fill func(path string) error) error {
 	}
 	return Rename(fresh, path)
 }
+
+// WriteFile atomically and durably creates or replaces a small file.
+func WriteFile(path string, content []byte) error {
+	return Create(path, func(fresh string) error {
+		f, err := os.OpenFile(fresh, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		if err != nil {
+			return err
+		}
+		_, err = f.Write(content)
+		return errors.Join(err, f.Sync(), f.Close())
+	})
+}

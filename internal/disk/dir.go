@@ -2,6 +2,7 @@ package disk
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -39,21 +40,60 @@ func Rename(from, to string) error {
 }
 
 // MkdirAll is like os.MkdirAll, and also syncs the parent of each directory that it creates.
-func MkdirAll(dir string, mode os.FileMode) error {
+func MkdirAll(dir string, mode os.FileMode) error { return MkdirAllIn(OS{}, dir, mode) }
+
+// MkdirAllIn is MkdirAll in any file system.
+func MkdirAllIn(files FS, dir string, mode os.FileMode) error {
 	var parents []string
 	for d := filepath.Clean(dir); d != filepath.Dir(d); d = filepath.Dir(d) {
-		if _, err := os.Stat(d); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := files.List(d); !errors.Is(err, fs.ErrNotExist) {
 			break
+		}
+		if target, err := os.Readlink(d); err == nil {
+			return fmt.Errorf("%s is a link to %s, which does not exist; mount its disk, or create that directory", d, target)
 		}
 		parents = append(parents, filepath.Dir(d))
 	}
-	if err := os.MkdirAll(dir, mode); err != nil {
+	if err := files.MkdirAll(dir, mode); err != nil {
 		return err
 	}
 	for _, parent := range parents {
-		if err := SyncDir(parent); err != nil {
+		if err := files.SyncDir(parent); err != nil {
 			return err
 		}
 	}
 	return nil
 }
+
+// FS has the operations on directories, so that they can run on a simulated disk.
+type FS interface {
+	List(dir string) ([]string, error)
+	MkdirAll(dir string, mode os.FileMode) error
+	Rename(from, to string) error
+	RemoveAll(path string) error
+	SyncDir(dir string) error
+}
+
+// OS is the file system of the operating system.
+type OS struct{}
+
+// List returns the names in a directory.
+func (OS) List(dir string) (names []string, err error) {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	return names, err
+}
+
+// MkdirAll calls os.MkdirAll.
+func (OS) MkdirAll(dir string, mode os.FileMode) error { return os.MkdirAll(dir, mode) }
+
+// Rename calls os.Rename.
+func (OS) Rename(from, to string) error { return os.Rename(from, to) }
+
+// RemoveAll calls os.RemoveAll.
+func (OS) RemoveAll(path string) error { return os.RemoveAll(path) }
+
+// SyncDir calls the function SyncDir.
+func (OS) SyncDir(dir string) error { return SyncDir(dir) }

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -23,5 +24,15 @@ func TestMkdirAll(t *testing.T) {
 	}
 	if want := []string{filepath.Join(top, "data"), top}; !slices.Equal(synced, want) {
 		t.Errorf("synced %q, want %q", synced, want)
+	}
+}
+
+func TestMkdirAllNamesADanglingLink(t *testing.T) {
+	link := filepath.Join(t.TempDir(), "data")
+	if err := os.Symlink(link+"-unmounted", link); err != nil {
+		t.Fatal(err)
+	}
+	if err := MkdirAll(filepath.Join(link, "raft"), 0o700); err == nil || !strings.Contains(err.Error(), "mount its disk") {
+		t.Errorf("got %v, want the remedy", err)
 	}
 }

@@ -3,6 +3,8 @@
 // Syncing a file makes only its content durable. Its name is stored in the directory, so Create,
 // Rename and MkdirAll sync the directory too.
 //
+// A data directory may be a mount point or a link, which cannot be renamed. Dir archives those too.
+//
 // bbolt maps a file into memory and follows the offsets in it. If the file was cut short or has
 // flipped bits, the process may crash without a chance to recover, or entries may be missing
 // without an error.

@@ -41,14 +41,7 @@ func OpenClockFile(path string) (ClockFile, error) {
 }
 
 func (f ClockFile) save(t time.Time) error {
-	return disk.Create(f.path, func(path string) error {
-		file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-		if err != nil {
-			return err
-		}
-		_, err = fmt.Fprintln(file, t.UTC().Format(time.RFC3339))
-		return errors.Join(err, file.Sync(), file.Close())
-	})
+	return disk.WriteFile(f.path, []byte(t.UTC().Format(time.RFC3339)+"\n"))
 }
 
 // saveClock keeps the ClockFile near the cluster time, also after a jump, until the member stops. It

@@ -62,12 +62,11 @@ func Open(dir, member string, log hclog.Logger, watch *watchdog.Watch, skip []ui
 		db.Close()
 		return nil, err
 	}
-	files, err := raft.NewFileSnapshotStoreWithLogger(dir, keepSnapshots, log)
+	snaps, err := openSnapshots(dir, log)
 	if err != nil {
 		db.Close()
 		return nil, err
 	}
-	snaps := CheckedSnapshots{files}
 	// A crash while a snapshot was installed may have left entries that conflict with it.
 	if err := repairLog(db, snaps); err != nil {
 		db.Close()
@@ -78,6 +77,36 @@ func Open(dir, member string, log hclog.Logger, watch *watchdog.Watch, skip []ui
 		Stable: db, Snapshots: snaps, Closer: db, Link: db.link, Broken: db.broken, Halted: db.halted}, nil
 }
 
+// openSnapshots opens the snapshots in dir. Raft drops log entries once it has a snapshot, but its store
+// syncs neither the name of its own directory, nor the names of a snapshot's files.
+func openSnapshots(dir string, log hclog.Logger) (CheckedSnapshots, error) {
+	path := filepath.Join(dir, "snapshots")
+	if err := disk.MkdirAll(path, 0o755); err != nil {
+		return CheckedSnapshots{}, err
+	}
+	files, err := raft.NewFileSnapshotStoreWithLogger(dir, keepSnapshots, log)
+	return CheckedSnapshots{syncedSnapshots{files, path}}, err
+}
+
+// syncedSnapshots syncs the directory of each new snapshot.
+type syncedSnapshots struct {
+	raft.SnapshotStore
+	dir string
+}
+
+func (s syncedSnapshots) Create(version raft.SnapshotVersion, index, term uint64, servers raft.Configuration,
+	serversIndex uint64, transport raft.Transport) (raft.SnapshotSink, error) {
+	sink, err := s.SnapshotStore.Create(version, index, term, servers, serversIndex, transport)
+	if err != nil {
+		return nil, err
+	}
+	// Both files exist by now. Close renames the directory, and must find their names durable.
+	if err := disk.SyncDir(filepath.Join(s.dir, sink.ID()+".tmp")); err != nil {
+		return nil, errors.Join(err, sink.Cancel())
+	}
+	return sink, nil
+}
+
 // explainLog wraps an error from opening the Raft log, and appends the remedy if one is known.
 func explainLog(path, member string, err error) error {
 	err = fmt.Errorf("open the Raft log %s of member %s: %w", path, member, err)
@@ -86,7 +115,7 @@ func explainLog(path, member string, err error) error {
 		return fmt.Errorf("%w; another process has it open: stop that first", err)
 	case errors.Is(err, disk.ErrDamaged):
 		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: "+
-			"rename the directory raft, leave the other files as they are, "+
+			"rename the directory raft (or move its files away, if it is a mount point or a link), leave the other files as they are, "+
 			"and start it again, so that it joins without a vote. One member at a time", err)
 	case errors.Is(err, disk.ErrForeign):
 		return fmt.Errorf("%w; name another data directory, or move the file away", err)

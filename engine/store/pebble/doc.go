@@ -19,7 +19,8 @@
 // after it. The damage is recorded in HIGH-WATER, so that the directory is not opened again.
 //
 // Pebble keeps writing to its open files when the directory is deleted, moved or replaced. So each write
-// checks after its sync that HIGH-WATER is still at its path, and fails otherwise.
+// checks after its sync that HIGH-WATER is still at its path, and fails otherwise. So does the
+// creation of a file. Nothing records that failure, so the directory opens when it is put back.
 //
 // After a failed write, flush or compaction, all calls fail too, and no file changes any more. Pebble
 // would end the process in some of these cases. This package hides such errors from it, and blocks the

@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -8,6 +9,8 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"chainmail/internal/disk"
 )
 
 // failStopFS wraps Pebble's file system so that a write error fails the store instead of crashing
@@ -21,6 +24,7 @@ type failStopFS struct {
 	vfs.FS
 	fail context.CancelCauseFunc
 	err  atomic.Pointer[error]
+	link disk.Link // of the high-water file, which stands for the directory
 
 	writtenBytes atomic.Uint64 // to all files: the WAL, tables and the manifest
 }
@@ -49,11 +53,23 @@ func (f *failStopFS) change(name string, op func() error) error {
 	return nil
 }
 
+// changeByPath is like change, for an operation that finds its file by the path. That must still lead
+// into the store. Otherwise the open MANIFEST would list a table that is in another directory.
+func (f *failStopFS) changeByPath(name string, op func() error) error {
+	return f.change(name, func() error {
+		if err := f.link.Check(); err != nil {
+			return err
+		}
+		err := op()
+		return cmp.Or(f.link.Check(), err)
+	})
+}
+
 // create runs op to open a file for writing, and handles errors as the change method does. If an
 // error is hidden from Pebble, create returns a dummy file in memory.
 func (f *failStopFS) create(name string, op func() (vfs.File, error)) (vfs.File, error) {
 	var file vfs.File
-	err := f.change(name, func() error {
+	err := f.changeByPath(name, func() error {
 		opened, err := op()
 		if err == nil {
 			file = opened
@@ -86,7 +102,7 @@ func (f *failStopFS) OpenDir(name string) (vfs.File, error) {
 }
 
 func (f *failStopFS) Rename(old, name string) error {
-	return f.change(name, func() error { return f.FS.Rename(old, name) })
+	return f.changeByPath(name, func() error { return f.FS.Rename(old, name) })
 }
 
 // Link creates the hard link to an ingested table, unless the store has failed. Its own failure does not
@@ -102,10 +118,10 @@ func (f *failStopFS) Link(old, name string) error {
 	return err
 }
 
-// Remove deletes a file, unless the store has failed. It returns its errors to Pebble, which
-// tolerates them.
+// Remove deletes a file, unless the store has failed or was moved. It returns its errors to Pebble,
+// which tolerates them.
 func (f *failStopFS) Remove(name string) error {
-	if f.Err() != nil {
+	if isUnusable := f.Err() != nil || f.link.Check() != nil; isUnusable {
 		return nil
 	}
 	return f.FS.Remove(name)

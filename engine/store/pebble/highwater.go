@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"io/fs"
 	"slices"
 	"sync"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"chainmail/engine/store"
+	"chainmail/internal/disk"
 )
 
 // Name and size of the file with which lost writes are detected. It has the number of the latest
@@ -40,11 +40,11 @@ type highWater struct {
 // openHighWater opens the file in dir that records the number of the latest write. It creates the
 // directory and the file if there is no database yet.
 func openHighWater(files vfs.FS, dir string) (*highWater, error) {
-	names, err := files.List(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	names, err := dirOf(files, dir).Content()
+	if err != nil {
 		return nil, err
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return name == "lost+found" || name == highWaterFile+".new" })
+	names = slices.DeleteFunc(names, func(name string) bool { return name == highWaterFile+".new" })
 	switch {
 	case slices.Contains(names, highWaterFile):
 	case slices.Contains(names, "LOCK"):
@@ -66,7 +66,8 @@ func openHighWater(files vfs.FS, dir string) (*highWater, error) {
 // createHighWater creates dir and, in it, the file that records the number of the latest write. It
 // writes the file under another name first, so that it is never incomplete.
 func createHighWater(files vfs.FS, dir string) error {
-	if err := files.MkdirAll(dir, 0o700); err != nil {
+	dirs := dirFS{files}
+	if err := disk.MkdirAllIn(dirs, dir, 0o700); err != nil {
 		return err
 	}
 	path := files.PathJoin(dir, highWaterFile)
@@ -80,15 +81,8 @@ func createHighWater(files vfs.FS, dir string) error {
 	if err := files.Rename(path+".new", path); err != nil {
 		return err
 	}
-	return errors.Join(syncDir(files, dir), syncDir(files, files.PathDir(dir)))
-}
-
-func syncDir(files vfs.FS, path string) error {
-	dir, err := files.OpenDir(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	// Whoever has created dir before may not have synced its parent.
+	return errors.Join(dirs.SyncDir(dir), dirs.SyncDir(files.PathDir(dir)))
 }
 
 func (h *highWater) read() error {

@@ -50,7 +50,6 @@ type Backend struct {
 	files failStopFS
 	lock  *pebble.Lock
 	mark  *highWater
-	link  disk.Link // of the high-water file, which stands for the directory
 	db    *pebble.DB
 
 	reserve   uint64 // see store.Space.ReserveBytes
@@ -104,6 +103,9 @@ func Open(cfg Config) (*Backend, error) {
 }
 
 func (b *Backend) open() (err error) {
+	if err := dirOf(b.cfg.FS, b.cfg.Dir).Recover(); err != nil {
+		return err
+	}
 	b.mark, err = openHighWater(b.cfg.FS, b.cfg.Dir)
 	if err != nil {
 		return err
@@ -121,7 +123,7 @@ func (b *Backend) open() (err error) {
 	}
 	// A Link sees only the file system of the operating system.
 	if b.cfg.FS == vfs.Default {
-		b.link, err = disk.NewLink(b.cfg.FS.PathJoin(b.cfg.Dir, highWaterFile))
+		b.files.link, err = disk.NewLink(b.cfg.FS.PathJoin(b.cfg.Dir, highWaterFile))
 		if err != nil {
 			return err
 		}
@@ -204,10 +206,17 @@ func (b *Backend) backgroundError(err error) {
 	}
 }
 
-// corrupt fails the store because Pebble has found a corrupt block. It also records the damage on
-// disk, so that the directory is not opened again.
+// corrupt fails the store because Pebble has found a corrupt block or misses a table. It also records
+// a corrupt block on disk, so that the directory is not opened again.
 func (b *Backend) corrupt(err error) {
-	b.mark.setDamaged()
+	if moved := b.files.link.Check(); moved != nil { // Pebble has looked for the table somewhere else
+		b.fail(moved)
+		return
+	}
+	// Each Open notices a missing table by itself, until that is put back.
+	if !errors.Is(err, fs.ErrNotExist) {
+		b.mark.setDamaged()
+	}
 	b.fail(fmt.Errorf("%w: %w", store.ErrDamaged, err))
 }
 
@@ -387,7 +396,7 @@ func (b *Backend) BeginWrite(ctx context.Context, changes *store.Batch) (awaitSy
 			return err
 		}
 		b.reclaimer.live.Store(liveBytes) // only now can a compaction see the deletions
-		return errors.Join(b.mark.raise(count.latest), b.link.Check())
+		return errors.Join(b.mark.raise(count.latest), b.files.link.Check())
 	}, results)
 	awaitNext := func() error {
 		err := b.await(ctx, results)
@@ -441,7 +450,7 @@ func (b *Backend) maintain() {
 		case <-b.ctx.Done():
 			return
 		}
-		if err := cmp.Or(b.mark.sync(), b.link.Check()); err != nil {
+		if err := cmp.Or(b.mark.sync(), b.files.link.Check()); err != nil {
 			b.fail(err)
 		}
 		if b.isTrimDue() {
@@ -514,7 +523,8 @@ func (b *Backend) Explain(verb string, err error) error {
 	case errors.Is(err, store.ErrDamaged):
 		next = "; move the directory away and start the member again: it then begins a new incarnation and fills from the " +
 			"others. Do this on one member at a time. Keep the directory until `cluster status` is healthy: it may have " +
-			"the only copy of some keys. Never restore it from a backup"
+			"the only copy of some keys. Never restore it from a backup. If it is a mount point or a link, move its files " +
+			"to a new subdirectory archive.damaged instead"
 	case errors.Is(err, disk.ErrUnlinked):
 		next = "; if the directory was moved or unmounted, put it back. Then start the member again"
 	case errors.Is(err, store.ErrForeign):
@@ -525,44 +535,6 @@ func (b *Backend) Explain(verb string, err error) error {
 		next = "; let the member's user read and write the directory and its files"
 	}
 	return fmt.Errorf("%s store %s of member %s: %w%s", verb, b.cfg.Dir, b.cfg.Member, err, next)
-}
-
-// archiveDir returns the directory of the archive with the given name.
-func (b *Backend) archiveDir(name string) string { return b.cfg.Dir + "." + name }
-
-// Archive closes the database and sets it aside for inspection, so that the next Open creates an
-// empty one. It appends a dot and name to the directory's name.
-func (b *Backend) Archive(_ context.Context, name string) error {
-	files, old := b.cfg.FS, b.archiveDir(name)
-	if err := errors.Join(b.Close(), files.RemoveAll(old)); err != nil {
-		return err
-	}
-	if err := files.Rename(b.cfg.Dir, old); err != nil {
-		return err
-	}
-	return syncDir(files, files.PathDir(old))
-}
-
-// ArchiveBytes returns the size of the files in the archive.
-func (b *Backend) ArchiveBytes(context.Context) (bytes int64, err error) {
-	files, dir := b.cfg.FS, b.archiveDir(store.ArchiveName)
-	names, err := files.List(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return 0, nil
-	}
-	for _, name := range names {
-		info, err := files.Stat(files.PathJoin(dir, name))
-		if err != nil {
-			return 0, err
-		}
-		bytes += info.Size()
-	}
-	return bytes, err
-}
-
-// DeleteArchive deletes the directory of the archive.
-func (b *Backend) DeleteArchive(context.Context) error {
-	return b.cfg.FS.RemoveAll(b.archiveDir(store.ArchiveName))
 }
 
 // Close waits for running operations and closes the database. After a failure it returns no error,
