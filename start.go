@@ -350,8 +350,11 @@ func (n *parts) openEngine(start store.Start) (err error) {
 	return err
 }
 
-// copiesDir is the directory of a Pebble store in the data directory.
-const copiesDir = "copies"
+// The directories of the stores in the data directory.
+const (
+	copiesDir   = "copies"   // a Pebble store
+	postgresDir = "postgres" // the high-water files of a PostgreSQL store
+)
 
 // openStore opens the store of this member's copies. A store in memory is empty at each start, so each
 // start is a new incarnation.
@@ -370,7 +373,7 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id, FS: files,
 			MemoryBytes: int64(cache.Limit()), OpenFiles: descriptors.Current().Store, Logger: n.log.Named("store"), Quota: quota})
 	case StorePostgres:
-		backend, err = store.Postgres.Open(ctx, n.ctx, n.cfg.StoreDSN, owner, n.log)
+		backend, err = store.Postgres.Open(ctx, n.ctx, n.cfg.StoreDSN, filepath.Join(n.cfg.DataDir, postgresDir), owner, n.log)
 	}
 	if err == nil {
 		n.store, start, err = store.Open(ctx, backend, owner, protocol.Shards)

@@ -48,6 +48,13 @@ type Overlapper interface {
 	BeginWrite(ctx context.Context, b *Batch) (awaitSync func() error, err error)
 }
 
+// Resumer is a Backend that can go back to an older state as a whole. It notes its latest write
+// elsewhere, for each incarnation.
+type Resumer interface {
+	// Resume returns ErrDamaged if a write of the incarnation is missing. Open calls it before the first Write.
+	Resume(ctx context.Context, incarnation uint64) error
+}
+
 // Ingester is a Backend that can write sorted records to files in advance, without delaying other writes.
 type Ingester interface{ NewTables() Tables }
 
@@ -92,7 +99,8 @@ var Postgres interface {
 	// Check returns an error if Open would refuse the DSN without asking the database.
 	Check(dsn string) error
 	// Open waits for the database until ctx ends. Later reads wait for it until lifetime ends.
-	Open(ctx, lifetime context.Context, dsn string, owner Owner, log hclog.Logger) (Backend, error)
+	// dir is a directory of the backend's own, on the member's disk.
+	Open(ctx, lifetime context.Context, dsn, dir string, owner Owner, log hclog.Logger) (Backend, error)
 }
 
 // Batch is a list of sets and deletes that a backend applies atomically, in order.

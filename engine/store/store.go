@@ -68,6 +68,11 @@ func (s *Store) begin(ctx context.Context, owner Owner) (start Start, err error)
 	if err != nil {
 		return start, err
 	}
+	if b, ok := s.backend.Backend.(Resumer); ok {
+		if err := b.Resume(ctx, start.Incarnation); err != nil {
+			return start, err
+		}
+	}
 	if err := s.migrate(ctx, &start.Identity); err != nil {
 		return start, err
 	}

@@ -55,7 +55,11 @@ func fold(ops []store.Op) (c changes) {
 // Config.RetryTimeout.
 func (s *Backend) Write(ctx context.Context, b *store.Batch) error {
 	all := fold(b.Ops)
-	return s.do(ctx, s.writer, func(ctx context.Context, c *pgx.Conn) error { return s.apply(ctx, c, all) })
+	if err := s.do(ctx, s.writer, func(ctx context.Context, c *pgx.Conn) error { return s.apply(ctx, c, all) }); err != nil {
+		return err
+	}
+	// Only after the commit: a mark that is ahead of the database would refuse an intact schema.
+	return s.mark.raise(s.applied.Load())
 }
 
 // apply makes one attempt to write a batch in a transaction. A failed attempt leaves nothing half
@@ -135,8 +139,7 @@ func (s *Backend) checkWriter(row pgx.Row, minApplied int64) error {
 	case err != nil:
 		return err
 	case applied < min(minApplied, s.applied.Load()) || session == s.session && applied < minApplied:
-		return fmt.Errorf("it is at write %d, this member at %d: an older state was restored: %w",
-			applied, s.applied.Load(), store.ErrDamaged)
+		return &wentBackError{applied: applied, acknowledged: s.applied.Load()}
 	case session != s.session:
 		return errFenced
 	}

@@ -13,12 +13,17 @@
 // After a connection was lost during a commit, it shows whether the commit succeeded. entries counts the
 // records, so that an incomplete restore is detected when the schema is opened.
 //
+// A database goes back if a dump is restored, or if a standby that is behind takes over. So after each
+// commit, applied is also written to a high-water file on the member's disk, one for each incarnation.
+// A schema with a lower number is refused. The refusal sets session to the negative of the required
+// number, so that it holds without the file too. Nothing else records the damage: a server that has all
+// writes always opens. The file is synced every second, so it may be that far behind after a power failure.
+//
 // While the server is slow, full or unreachable, a call tries again for as long as Config.RetryTimeout.
 // Nothing that depends on it is answered meanwhile. Then the call fails, and the member stops.
 //
-// The member must connect to the server directly, or through a pooler that keeps sessions. Never
-// restore a backup that is older than the member's last start. Drop the schema instead, and the
-// member fills from the others.
+// The member must connect to the server directly, or through a pooler that keeps sessions. Of several
+// hosts, it uses the first one that takes writes.
 //
 // Applications import this package only to register the store:
 //

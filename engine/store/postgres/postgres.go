@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,15 +14,17 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"chainmail/engine/store"
+	"chainmail/internal/syncx"
 )
 
 // Config has the settings of a store: its database, its owner, and how long to wait for the
 // database.
 type Config struct {
 	DSN          string // a URL or key=value pairs; what it leaves out comes from PGPASSWORD, PGPASSFILE and so on
+	Dir          string // for the high-water files, and created if it does not exist; "": none are kept
 	Owner        store.Owner
 	Schema       string        // default: a name that no other member uses
-	Attempt      time.Duration // limit of one attempt, except for counting the records; default 10 s
+	Attempt      time.Duration // limit of one attempt, except for work on all records; default 10 s
 	RetryTimeout time.Duration // how long to keep trying; default 30 s
 	// When Lifetime ends, reads stop waiting for the database and return its error. By default, only Close ends them.
 	Lifetime context.Context
@@ -29,7 +32,11 @@ type Config struct {
 }
 
 // Backend stores the records of one member in a PostgreSQL schema, as a store.Backend. It connects
-// when it needs to, and again after an error.
+// when it needs to, and again after an error. It runs these goroutines:
+//
+//	goroutine                   started by  ended and waited for by
+//	keeps the lock's session    Open        Close
+//	syncs the high-water mark   Resume      Close
 type Backend struct {
 	cfg  Config
 	log  hclog.Logger
@@ -37,11 +44,13 @@ type Backend struct {
 	sql  *statements
 	ctx  context.Context // ends with Close
 	stop context.CancelFunc
+	wg   sync.WaitGroup
 
 	writer, readers pool
 	session         int64        // see the package comment
 	applied         atomic.Int64 // number of transactions that are known to be committed
 	retries         atomic.Uint64
+	mark            highWater
 }
 
 // maxReaders is the maximum number of connections for reads.
@@ -72,6 +81,7 @@ func Open(ctx context.Context, cfg Config) (*Backend, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open store of member %s: %w", cfg.Owner.Member, err)
 	}
+	seekPrimary(dsn, cfg.Attempt)
 	dsn.RuntimeParams["application_name"] = "chainmail " + cfg.Owner.Member
 	s := &Backend{cfg: cfg, log: cfg.Logger.Named("store"), dsn: dsn, sql: newStatements(cfg.Schema), session: rand.Int64()}
 	// The advisory lock belongs to one connection, so there can be no second one for writes.
@@ -90,7 +100,17 @@ func Open(ctx context.Context, cfg Config) (*Backend, error) {
 		s.Close()
 		return nil, s.Explain("open", err)
 	}
+	s.every(cfg.Attempt/2, s.keepLock)
 	return s, nil
+}
+
+// every calls f at an interval, on a new goroutine, until Close.
+func (s *Backend) every(interval time.Duration, f func()) {
+	s.wg.Go(func() {
+		for syncx.Sleep(s.ctx, interval) {
+			f()
+		}
+	})
 }
 
 // create creates the schema with its tables, if there is none.
@@ -125,18 +145,20 @@ func (s *Backend) checkFormat(ctx context.Context, c *pgx.Conn) error {
 }
 
 // takeOver makes this process the only one that may write the schema, which fences off earlier
-// ones. It also checks that no record is missing.
+// ones. It also checks that no record is missing, and that no earlier start has refused the schema.
 func (s *Backend) takeOver(ctx context.Context, c *pgx.Conn) error {
 	return pgx.BeginTxFunc(ctx, c, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, s.sql.unhurried); err != nil {
 			return err
 		}
-		var applied, written, have int64
-		switch err := tx.QueryRow(ctx, s.sql.takeOver, s.session).Scan(&applied, &written, &have); {
+		var previous, applied, written, have int64
+		switch err := tx.QueryRow(ctx, s.sql.takeOver, s.session).Scan(&previous, &applied, &written, &have); {
 		case errors.Is(err, pgx.ErrNoRows):
 			return fmt.Errorf("the table writer is empty: %w", store.ErrDamaged)
 		case err != nil:
 			return err
+		case applied < -previous: // see Resume
+			return &wentBackError{applied: applied, acknowledged: -previous}
 		case have != written:
 			return fmt.Errorf("it has %d records, but %d were written: %w", have, written, store.ErrDamaged)
 		}
@@ -145,61 +167,29 @@ func (s *Backend) takeOver(ctx context.Context, c *pgx.Conn) error {
 	})
 }
 
-// Truncate deletes all keys that are not less than from. DELETE would free no space, so it
-// truncates the table and inserts the other records again, in one transaction.
-func (s *Backend) Truncate(ctx context.Context, from []byte) error {
-	return s.do(ctx, s.writer, func(ctx context.Context, c *pgx.Conn) error {
-		return pgx.BeginFunc(ctx, c, func(tx pgx.Tx) error {
-			err := tx.QueryRow(ctx, s.sql.fence, s.session, s.applied.Load()).Scan(nil)
-			if errors.Is(err, pgx.ErrNoRows) { // the table may belong to a new incarnation by now
-				return errFenced
-			}
-			if err != nil {
-				return err
-			}
-			var keys, values [][]byte
-			if err := tx.QueryRow(ctx, s.sql.below, from).Scan(&keys, &values); err != nil {
-				return err
-			}
-			q := &pgx.Batch{}
-			q.Queue(s.sql.truncate)
-			q.Queue(s.sql.put, keys, values)
-			q.Queue(s.sql.setEntries, len(keys))
-			return tx.SendBatch(ctx, q).Close()
-		})
-	})
-}
-
-// Archive sets the records aside for inspection, leaves the store empty, and closes it. It renames
-// the table "records" to NAME_records, and drops an older table with that name.
-func (s *Backend) Archive(ctx context.Context, name string) error {
-	err := s.do(ctx, s.writer, func(ctx context.Context, c *pgx.Conn) error {
-		return pgx.BeginFunc(ctx, c, func(tx pgx.Tx) error {
-			var session int64
-			if err := tx.QueryRow(ctx, s.sql.state).Scan(&session, nil); err != nil || session != s.session {
-				return err // an earlier attempt has succeeded, and another would drop the old table
-			}
-			_, err := tx.Exec(ctx, archiveStatement(s.cfg.Schema, name)+s.sql.fill, pgx.QueryExecModeSimpleProtocol)
+// Resume implements store.Resumer.
+func (s *Backend) Resume(ctx context.Context, incarnation uint64) error {
+	if s.cfg.Dir == "" {
+		return nil
+	}
+	acknowledged, err := s.mark.open(s.cfg.Dir, incarnation)
+	if err != nil {
+		return err
+	}
+	if applied := s.applied.Load(); applied < acknowledged {
+		// The schema must remember this too, or an empty data directory would make it look whole. A
+		// server that has all writes does not get this note, and opens.
+		err := s.do(ctx, s.writer, func(ctx context.Context, c *pgx.Conn) error {
+			_, err := c.Exec(ctx, s.sql.refuse, s.session, acknowledged)
 			return err
 		})
-	})
-	return errors.Join(err, s.Close())
-}
-
-// ArchiveBytes returns the size of the table "retired_records".
-func (s *Backend) ArchiveBytes(ctx context.Context) (bytes int64, err error) {
-	err = s.do(ctx, s.readers, func(ctx context.Context, c *pgx.Conn) error {
-		return c.QueryRow(ctx, s.sql.measureArchive, s.cfg.Schema).Scan(&bytes)
-	})
-	return bytes, err
-}
-
-// DeleteArchive drops the table "retired_records".
-func (s *Backend) DeleteArchive(ctx context.Context) error {
-	return s.do(ctx, s.writer, func(ctx context.Context, c *pgx.Conn) error {
-		_, err := c.Exec(ctx, s.sql.dropArchive)
-		return err
-	})
+		if err != nil {
+			s.log.Warn("the schema cannot record that it lacks writes", "member", s.cfg.Owner.Member, "error", err)
+		}
+		return &wentBackError{applied: applied, acknowledged: acknowledged}
+	}
+	s.every(markSyncInterval, s.mark.sync)
+	return nil
 }
 
 // Usage reports how many attempts to reach the database were retried. Its other fields are zero.
@@ -211,6 +201,7 @@ func (s *Backend) Space() store.Space { return store.Space{} }
 // Close ends running calls and closes the connections.
 func (s *Backend) Close() error {
 	s.stop()
+	s.wg.Wait()
 	for _, p := range []pool{s.writer, s.readers} {
 		for range cap(p) {
 			conn := <-p
@@ -225,5 +216,5 @@ func (s *Backend) Close() error {
 			defer func() { p <- nil }()
 		}
 	}
-	return nil
+	return s.mark.close()
 }

@@ -60,11 +60,19 @@ func open(t *testing.T, cfg Config) (opened, store.Start) {
 	return s, start
 }
 
-// writeConn returns the connection on which an idle store writes.
-func (o opened) writeConn() *pgx.Conn {
-	conn := <-o.backend.writer
-	o.backend.writer <- conn
-	return conn
+// queryWriter runs a query with one row on the connection on which a store writes.
+func (o opened) queryWriter(t *testing.T, sql string, into ...any) {
+	t.Helper()
+	must(t, o.backend.do(t.Context(), o.backend.writer, func(ctx context.Context, c *pgx.Conn) error {
+		return c.QueryRow(ctx, sql).Scan(into...)
+	}))
+}
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // admin is a connection of somebody else.
@@ -132,10 +140,11 @@ func TestPostgres(t *testing.T) {
 	t.Run("contract", func(t *testing.T) {
 		storetest.Run(t, func(t *testing.T) storetest.Open {
 			places++
-			schema := fmt.Sprint("contract", places)
+			schema, dir := fmt.Sprint("contract", places), t.TempDir()
 			return func(o store.Owner) (store.Backend, error) {
 				cfg := settings(srv.DSN())
 				cfg.Owner, cfg.Schema = o, schema // one for all members
+				cfg.Dir = dir
 				return Open(context.Background(), cfg)
 			}
 		})
@@ -147,6 +156,7 @@ func TestPostgres(t *testing.T) {
 		{"connection lost", connectionLost}, {"slow", slow}, {"full", full}, {"away", yielding},
 		{"taken over", takenOver}, {"damaged", damaged}, {"not allowed", notAllowed}, {"close", closes},
 		{"long load", longLoad}, {"put away once", putAwayOnce}, {"pooler", pooler}, {"plans", plans},
+		{"moved", moved}, {"silent host", silentHost}, {"silent member", silentMember}, {"dump", dump},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			exec(t, admin(t, srv), "DROP SCHEMA IF EXISTS "+pgx.Identifier{schemaOf(owner)}.Sanitize()+" CASCADE")
@@ -176,6 +186,7 @@ func TestStandbyAway(t *testing.T) {
 // The server of the tests does not wait for its disk.
 func BenchmarkPostgres(b *testing.B) {
 	cfg := settings(pgtest.Start(b).DSN())
+	cfg.Dir = b.TempDir()
 	storetest.Bench(b, func(o store.Owner) (store.Backend, error) { return Open(context.Background(), cfg) })
 }
 
@@ -262,7 +273,8 @@ func connectionLost(t *testing.T, srv *pgtest.Server) {
 	w := &writer{want: storetest.Model{}}
 	cfg := settings(srv.DSN())
 	cfg.RetryTimeout = 20 * time.Second
-	for cut := range 24 {
+	cfg.Dir = t.TempDir()
+	for cut := range 28 {
 		cfg := cfg
 		cfg.DSN = newProxy(t, srv, cut)
 		w.s, _ = open(t, cfg)
@@ -270,7 +282,7 @@ func connectionLost(t *testing.T, srv *pgtest.Server) {
 		w.check(t, cfg).Close()
 	}
 	s, start := open(t, cfg)
-	if s.Retries() != 0 || start.Boot < 48 {
+	if s.Retries() != 0 || start.Boot < 56 {
 		t.Errorf("%d retries, boot %d", s.Retries(), start.Boot)
 	}
 }
@@ -320,7 +332,7 @@ func putAwayOnce(t *testing.T, srv *pgtest.Server) {
 	cfg.RetryTimeout = 20 * time.Second
 	a := admin(t, srv)
 	count := "SELECT count(*) FROM " + pgx.Identifier{schemaOf(owner), "retired_records"}.Sanitize() + " WHERE get_byte(key, 0) = 16"
-	for cut := range 12 {
+	for cut := range 16 {
 		cfg.DSN = newProxy(t, srv, -1, -1, -1, -1, -1, cut)
 		s, _ := open(t, cfg)
 		w := &writer{s: s, want: storetest.Model{}}
@@ -341,14 +353,15 @@ func putAwayOnce(t *testing.T, srv *pgtest.Server) {
 }
 
 // pooler: the limits of a session are set after it has begun. PgBouncer refuses a connection that
-// has them as parameters.
+// has them as parameters. A reload of the server changes nothing that a session has set.
 func pooler(t *testing.T, srv *pgtest.Server) {
 	s, _ := open(t, settings(srv.DSN()))
 	const count = `SELECT count(*) FROM pg_settings WHERE source = 'session'
-AND (name = 'statement_timeout' AND setting = '5000' OR name LIKE 'tcp_keepalives_%')`
+AND (name = 'statement_timeout' AND setting = '5000' OR name LIKE 'tcp_%' OR name LIKE 'idle_%'
+	OR name = 'synchronous_commit' AND setting = 'on')`
 	var n int
-	if err := s.writeConn().QueryRow(t.Context(), count).Scan(&n); err != nil || n != 4 {
-		t.Errorf("the session has set %d limits, want 4: %v", n, err)
+	if s.queryWriter(t, count, &n); n != 8 {
+		t.Errorf("the session has set %d limits, want 8", n)
 	}
 }
 
@@ -360,8 +373,8 @@ func plans(t *testing.T, srv *pgtest.Server) {
 	w.puts(t, 20)
 	const count = `SELECT sum(generic_plans), sum(custom_plans) FROM pg_prepared_statements WHERE cardinality(parameter_types) > 0`
 	var kept, fresh int
-	if err := s.writeConn().QueryRow(t.Context(), count).Scan(&kept, &fresh); err != nil || kept > 0 || fresh == 0 {
-		t.Errorf("%d statements have used a kept plan, and %d a new one: %v", kept, fresh, err)
+	if s.queryWriter(t, count, &kept, &fresh); kept > 0 || fresh == 0 {
+		t.Errorf("%d statements have used a kept plan, and %d a new one", kept, fresh)
 	}
 }
 
@@ -584,6 +597,54 @@ func waiting(t *testing.T, srv *pgtest.Server) {
 			t.Fatal("nobody waits")
 		}
 	}
+}
+
+// dump: a store is archived and emptied while another session has the locks of pg_dump. That session
+// still sees the old records. The archive is dropped after it, and no write waits for that.
+func dump(t *testing.T, srv *pgtest.Server) {
+	cfg := settings(srv.DSN())
+	cfg.Dir = t.TempDir()
+	cfg.Attempt = 2 * time.Second
+	a, dumper := admin(t, srv), admin(t, srv)
+	count := func(c *pgx.Conn, table string) (n int) {
+		must(t, c.QueryRow(t.Context(), inSchema(schemaOf(owner), "SELECT count(*) FROM @"+table)).Scan(&n))
+		return n
+	}
+	fill := func() *writer {
+		s, start := open(t, cfg)
+		if start.Boot != 1 || start.Saved.HasCopies {
+			t.Fatalf("got %+v, want a new store", start)
+		}
+		w := &writer{s: s, want: storetest.Model{}}
+		w.puts(t, 5)
+		return w
+	}
+	w := fill()
+	for _, tables := range []string{"@writer, @records", "@writer, @records, @retired_records"} {
+		exec(t, dumper, "COMMIT; BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK "+tables+" IN ACCESS SHARE MODE")
+		want := count(dumper, "records")
+		must(t, w.s.Archive(t.Context()))
+		if archived, dumped := count(a, "retired_records"), count(dumper, "records"); archived != want || dumped != want {
+			t.Errorf("got %d archived and %d dumped records, want %d", archived, dumped, want)
+		}
+		w = fill()
+	}
+	must(t, w.s.Retire(t.Context(), store.Drained), w.s.DeleteIfDrained(t.Context()), w.s.Close())
+	s, _ := open(t, cfg)
+	must(t, s.Archive(t.Context()))
+
+	w = fill()
+	deleted := make(chan error, 1)
+	go func() { deleted <- w.s.DeleteArchive(t.Context()) }()
+	for w.s.Retries() == 0 && len(deleted) == 0 {
+		w.puts(t, 1)
+	}
+	exec(t, dumper, "COMMIT")
+	must(t, <-deleted)
+	if bytes, err := w.s.ArchiveBytes(t.Context()); bytes != 0 || err != nil {
+		t.Errorf("got an archive of %d bytes and %v, want none", bytes, err)
+	}
+	w.check(t, cfg)
 }
 
 func TestSchemaNames(t *testing.T) {

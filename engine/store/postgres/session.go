@@ -1,15 +1,18 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"chainmail/engine/store"
+	"chainmail/internal/disk"
 	"chainmail/internal/syncx"
 )
 
@@ -21,10 +24,21 @@ const (
 	closeLimit = time.Second
 )
 
-var (
-	errLocked  = fmt.Errorf("another session holds the lock of the schema: %w", store.ErrInUse)
-	errStandby = errors.New("the server is a standby and takes no writes")
-)
+var errLocked = fmt.Errorf("another session holds the lock of the schema: %w", store.ErrInUse)
+
+// seekPrimary makes connections skip the hosts that take no writes or do not answer. Reads must not
+// go to a standby either: it may not have replayed the latest commit, which would look like damage.
+func seekPrimary(c *pgx.ConnConfig, attempt time.Duration) {
+	c.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
+	// Fallbacks has a host twice if TLS is optional.
+	hosts := map[string]bool{fmt.Sprint(c.Host, ":", c.Port): true}
+	for _, x := range c.Fallbacks {
+		hosts[fmt.Sprint(x.Host, ":", x.Port)] = true
+	}
+	// Otherwise a silent host would use up each attempt. One share is left for the work itself.
+	share := attempt / time.Duration(len(hosts)+1)
+	c.ConnectTimeout = min(cmp.Or(c.ConnectTimeout, share), share)
+}
 
 // pool holds the connections that are not in use. nil stands for one that has to be opened first.
 type pool chan *pgx.Conn
@@ -58,6 +72,7 @@ func (s *Backend) do(ctx context.Context, p pool, f func(context.Context, *pgx.C
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+		isReused := conn != nil
 		err := s.attempt(ctx, &conn, p == s.writer, f)
 		if err == nil {
 			return nil
@@ -65,6 +80,9 @@ func (s *Backend) do(ctx context.Context, p pool, f func(context.Context, *pgx.C
 		if ctx.Err() != nil {
 			// The cancellation may have caused err. The next iteration returns its reason instead.
 			continue
+		}
+		if _, wentBack := errors.AsType[*wentBackError](err); wentBack && isReused {
+			continue // the connection may lead to a former primary, so a new one decides
 		}
 		if !passes(err) {
 			return err
@@ -116,32 +134,54 @@ func (s *Backend) connect(ctx context.Context, locks bool) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err = conn.Exec(ctx, fmt.Sprintf(sessionSettings, s.cfg.Attempt.Milliseconds())); err == nil && locks {
+	_, err = conn.Exec(ctx, fmt.Sprintf(sessionSettings, s.cfg.Attempt.Milliseconds(), s.sessionTimeout().Milliseconds()))
+	if err == nil && locks {
 		err = s.lock(ctx, conn)
 	}
 	return conn, err
 }
 
-// lock takes the advisory lock that keeps other processes from writing the schema. It also makes
-// sure that the commits of conn are durable.
-func (s *Backend) lock(ctx context.Context, conn *pgx.Conn) (err error) {
-	var locked, standby, lax, unsynced bool
-	if err := conn.QueryRow(ctx, s.sql.session, lockOf(s.cfg.Schema)).Scan(&locked, &standby, &lax, &unsynced); err != nil {
+// sessionTimeout returns how long the server keeps the lock of a silent member. By default that is
+// less than Config.RetryTimeout, so the next process gets the lock at its first start.
+func (s *Backend) sessionTimeout() time.Duration { return 2 * s.cfg.Attempt }
+
+// lock takes the advisory lock that keeps other processes from writing the schema. The server ends
+// the session if it stays idle, because a pooler or proxy answers the keepalives for a dead member.
+func (s *Backend) lock(ctx context.Context, conn *pgx.Conn) error {
+	var locked, unsynced bool
+	timeout := strconv.FormatInt(s.sessionTimeout().Milliseconds(), 10)
+	if err := conn.QueryRow(ctx, s.sql.lock, lockOf(s.cfg.Schema), timeout).Scan(&locked, &unsynced, nil); err != nil {
 		return err
 	}
-	switch {
-	case standby:
-		return errStandby
-	case !locked:
+	if !locked {
 		return errLocked
 	}
 	if unsynced {
 		s.log.Warn("the server runs with fsync off: what it acknowledges does not survive a power cut", "member", s.cfg.Owner.Member)
 	}
-	if lax { // an acknowledged commit must be on the disk
-		_, err = conn.Exec(ctx, "SET synchronous_commit = on")
+	return nil
+}
+
+// keepLock shows the server that the session with the lock is in use. It opens no connection, because
+// another process may have taken over since the last one was lost.
+func (s *Backend) keepLock() {
+	select {
+	case conn := <-s.writer:
+		if conn != nil {
+			// After an error, the next write connects again.
+			s.attempt(s.ctx, &conn, true, func(ctx context.Context, c *pgx.Conn) error { return c.Ping(ctx) })
+		}
+		s.writer <- conn
+	default: // a write is using it
 	}
-	return err
+}
+
+// codeOf returns the SQLSTATE of an error, or "" if it is not from the server.
+func codeOf(err error) string {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return pg.Code
+	}
+	return ""
 }
 
 // passes reports whether a database error is transient, so that a retry may succeed.
@@ -151,11 +191,11 @@ func passes(err error) bool {
 			return false
 		}
 	}
-	var pg *pgconn.PgError
-	if !errors.As(err, &pg) {
+	code := codeOf(err)
+	if code == "" {
 		return true // the connection, or the time
 	}
-	switch pg.Code[:2] {
+	switch code[:2] {
 	case "08", // connection
 		"40", // rolled back
 		"53", // out of disk, memory, connections
@@ -164,27 +204,33 @@ func passes(err error) bool {
 		"58": // outside of the server
 		return true
 	}
-	return pg.Code == "25006" // read only: a standby that is about to take over
+	return code == "25006" || // read only: a standby that is about to take over
+		code == "25P03" // this process was too slow in a transaction
 }
 
 // classOf maps a transient database error that has outlasted all retries to an error of package
 // store: ErrInUse, ErrNoSpace or ErrUnreachable.
 func classOf(err error) error {
-	var pg *pgconn.PgError
 	switch {
 	case errors.Is(err, errLocked):
 		return store.ErrInUse
-	case errors.As(err, &pg) && pg.Code == "53100":
+	case codeOf(err) == "53100":
 		return store.ErrNoSpace
 	}
 	return store.ErrUnreachable
 }
 
+// refillHint is the remedy for a schema that the member cannot use any more.
+const refillHint = "rename the schema and start the member again: it then begins a new incarnation and fills from the others; " +
+	"do so on one member at a time. " +
+	"Keep the old schema until `cluster status` is healthy: it may have the only copy of some keys"
+
 // Explain adds to an error the operation that has failed, the schema, database and member that it
 // is about, and what the operator should do next.
 func (s *Backend) Explain(what string, err error) error {
 	next := ""
-	var pg *pgconn.PgError
+	code := codeOf(err)
+	back, wentBack := errors.AsType[*wentBackError](err)
 	switch {
 	case errors.Is(err, store.ErrInUse):
 		next = "stop the process that has it open"
@@ -196,15 +242,18 @@ func (s *Backend) Explain(what string, err error) error {
 		next = "give every member of every cluster a node_id of its own in this database"
 	case errors.Is(err, store.ErrForeign):
 		next = "name another database"
-	case errors.As(err, &pg) && (pg.Code == "42P01" || pg.Code == "42703"): // a table or column is missing
+	case errors.Is(err, disk.ErrUnlinked):
+		next = "if data_dir was moved or unmounted, put it back. Then start the member again"
+	case wentBack:
+		next = fmt.Sprintf("if a server has all writes, make it the primary and start the member again. Otherwise %s. "+
+			"Only if the other members have lost these writes too, give them up with `UPDATE %s SET applied = %d`; "+
+			"see docs/reference/stores.md#a-database-that-has-gone-back", refillHint, pgx.Identifier{s.cfg.Schema, "writer"}.Sanitize(), back.acknowledged)
+	case code == "42P01" || code == "42703": // a table or column is missing
 		err = fmt.Errorf("%w: %w", store.ErrDamaged, err)
 		fallthrough
 	case errors.Is(err, store.ErrDamaged):
-		next = "rename the schema and start the member again: it then begins a new incarnation and fills from the others; " +
-			"do so on one member at a time. " +
-			"Keep the old schema until `cluster status` is healthy: it may have the only copy of some keys. " +
-			"A backup may be put back if the member has not run since it was made"
-	case errors.As(err, &pg) && pg.Code == "42501":
+		next = refillHint + ". A backup may be put back if the member has not run since it was made"
+	case code == "42501":
 		next = "let the role create a schema in the database, or own the schema"
 	}
 	err = fmt.Errorf("%s PostgreSQL schema %q in database %q at %s of member %s: %w",

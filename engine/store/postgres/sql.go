@@ -34,9 +34,10 @@ func lockOf(schema string) int64 {
 
 // statements has the SQL statements for one schema.
 type statements struct {
-	session, tables, create, fill, takeOver, unhurried       string
-	state, fence, remove, put, finish, scan, scanBackward    string
-	below, truncate, setEntries, measureArchive, dropArchive string
+	lock, tables, create, fill, takeOver, refuse, unhurried string
+	state, fence, remove, put, finish, scan, scanBackward   string
+	below, truncate, deleteAll, setEntries                  string
+	release, measureArchive, dropArchive                    string
 }
 
 // relations is the query that tells whether a schema is missing, empty, a store or used for
@@ -47,33 +48,53 @@ FROM pg_namespace n LEFT JOIN pg_class c ON n.oid = c.relnamespace WHERE n.nspna
 
 // sessionSettings is the SQL that configures each new connection. It is a statement because
 // PgBouncer refuses these settings as connection parameters.
-//   - The timeout and the keepalives make the server release the advisory lock of a dead member.
+//   - The timeouts and the keepalives make the server end the session of a dead member. TCP sends no
+//     keepalive while a reply is unacknowledged, so that case needs tcp_user_timeout.
+//   - A commit is durable, also on the synchronous standbys, whatever the server's default is or becomes.
 //   - Cached plans are disabled. A plan made for a small table would keep scanning the whole table
 //     after it has grown.
-const sessionSettings = `SET statement_timeout = %d;
-SET tcp_keepalives_idle = 5; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3;
-SET plan_cache_mode = force_custom_plan`
+const sessionSettings = `SET statement_timeout = %d; SET idle_in_transaction_session_timeout = %[2]d;
+SET tcp_keepalives_idle = 5; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3; SET tcp_user_timeout = %[2]d;
+SET synchronous_commit = on; SET plan_cache_mode = force_custom_plan`
 
-// archiveStatement returns the SQL that renames the table "records" to NAME_records.
-func archiveStatement(schema, name string) string {
-	return fmt.Sprintf(`DROP TABLE IF EXISTS %[1]s.%[2]s; ALTER TABLE %[1]s.records RENAME TO %[2]s; DROP TABLE %[1]s.writer;`,
-		pgx.Identifier{schema}.Sanitize(), pgx.Identifier{name + "_records"}.Sanitize())
+// createRecords is the SQL that creates the table "records". @ stands for the schema.
+const createRecords = `CREATE TABLE @records (key bytea PRIMARY KEY, value bytea NOT NULL)`
+
+// inSchema replaces each @ in sql with the qualifier of a schema.
+func inSchema(schema, sql string) string {
+	return strings.ReplaceAll(sql, "@", pgx.Identifier{schema}.Sanitize()+".")
+}
+
+// archiveStatements returns two ways to move all records to the table NAME_records. byTable renames
+// the table, and byRow needs no exclusive lock.
+func archiveStatements(schema, name string) (byTable, byRow string) {
+	table := pgx.Identifier{name + "_records"}.Sanitize()
+	byTable = fmt.Sprintf(`DROP TABLE IF EXISTS @%[1]s; ALTER TABLE @records RENAME TO %[1]s; `+createRecords, table)
+	byRow = fmt.Sprintf(`CREATE TABLE IF NOT EXISTS @%[1]s (LIKE @records); DELETE FROM @%[1]s;
+WITH moved AS (DELETE FROM @records RETURNING key, value) INSERT INTO @%[1]s SELECT * FROM moved`, table)
+	return inSchema(schema, byTable), inSchema(schema, byRow)
 }
 
 func newStatements(schema string) *statements {
-	in := func(sql string) string { return strings.ReplaceAll(sql, "@", pgx.Identifier{schema}.Sanitize()+".") }
+	in := func(sql string) string { return inSchema(schema, sql) }
 	return &statements{
-		session: `SELECT pg_try_advisory_lock($1), pg_is_in_recovery(),
-	current_setting('synchronous_commit') = 'off', current_setting('fsync') = 'off'`,
+		// The server ignores idle_session_timeout here if it is too old to know it.
+		lock: `SELECT pg_try_advisory_lock($1), current_setting('fsync') = 'off',
+	(SELECT set_config(name, $2, false) FROM pg_settings WHERE name = 'idle_session_timeout')`,
 		tables: relations,
 		create: "CREATE SCHEMA " + pgx.Identifier{schema}.Sanitize(),
 		fill: in(`CREATE TABLE @writer (one bool PRIMARY KEY DEFAULT true CHECK (one),
 	session bigint NOT NULL, applied bigint NOT NULL, entries bigint NOT NULL);
 INSERT INTO @writer VALUES (true, 0, 0, 0);
-CREATE TABLE @records (key bytea PRIMARY KEY, value bytea NOT NULL)`),
+` + createRecords),
 		measureArchive: `SELECT coalesce(pg_total_relation_size(to_regclass(quote_ident($1) || '.retired_records')), 0)`,
 		dropArchive:    in(`DROP TABLE IF EXISTS @retired_records`),
-		takeOver:       in(`UPDATE @writer SET session = $1 RETURNING applied, entries, (SELECT count(*) FROM @records)`),
+		release:        in(`UPDATE @writer SET session = 0, entries = 0 WHERE session = $1`),
+
+		// The subqueries see the tables as they were before the update.
+		takeOver: in(`UPDATE @writer SET session = $1
+RETURNING (SELECT session FROM @writer), applied, entries, (SELECT count(*) FROM @records)`),
+		refuse: in(`UPDATE @writer SET session = -$2::bigint WHERE session = $1`),
 
 		// unhurried lets the statements of a transaction take any time, unless they wait for a lock.
 		unhurried: `SELECT set_config('lock_timeout', current_setting('statement_timeout'), true);
@@ -93,6 +114,7 @@ SELECT count(*) FILTER (WHERE fresh) FROM w`),
 
 		below:      in(`SELECT array_agg(key), array_agg(value) FROM @records WHERE key < $1`),
 		truncate:   in(`TRUNCATE @records`),
+		deleteAll:  in(`DELETE FROM @records`),
 		setEntries: in(`UPDATE @writer SET entries = $1`),
 	}
 }

@@ -56,6 +56,12 @@ func StartInGate(t testing.TB) *Server {
 	if bin == "" {
 		testenv.MissingProgram(t, "PostgreSQL")
 	}
+	return start(t, bin, (*Server).init)
+}
+
+// start starts a server whose data directory is made by fill.
+func start(t testing.TB, bin string, fill func(*Server) error) *Server {
+	t.Helper()
 	s := &Server{bin: bin}
 	if err := s.prepare(); err != nil {
 		t.Fatal(err)
@@ -69,7 +75,7 @@ func StartInGate(t testing.TB) *Server {
 		}
 		os.RemoveAll(s.dir)
 	})
-	if err := s.init(); err != nil {
+	if err := fill(s); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Run(); err != nil {
@@ -123,12 +129,16 @@ func (s *Server) command(name string, args ...string) *exec.Cmd {
 
 func (s *Server) data() string { return filepath.Join(s.dir, "data") }
 
-func (s *Server) init() error {
-	cmd := s.command("initdb", "-D", s.data(), "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync", "--no-instructions")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("initdb: %w\n%s", err, out)
+// runProgram runs one of the programs of PostgreSQL.
+func (s *Server) runProgram(name string, args ...string) error {
+	if out, err := s.command(name, args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", name, err, out)
 	}
 	return nil
+}
+
+func (s *Server) init() error {
+	return s.runProgram("initdb", "-D", s.data(), "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync", "--no-instructions")
 }
 
 // Run starts the server again after Stop, and waits until it answers.
@@ -206,11 +216,15 @@ func (s *Server) Stop(sig syscall.Signal) error {
 // Socket returns the path of the server's socket. A DSN can use its directory as the host.
 func (s *Server) Socket() string { return filepath.Join(s.dir, ".s.PGSQL."+port) }
 
+// Dir returns the directory of the server's socket.
+func (s *Server) Dir() string { return s.dir }
+
 // DSN returns the DSN of the server's database.
 func (s *Server) DSN() string { return DSN(s.dir) }
 
 // DSN returns the DSN of a server whose socket is in dir. For a proxy, dir is the directory of the
-// proxy's socket.
-func DSN(dir string) string {
+// proxy's socket. Several directories make a DSN with several hosts.
+func DSN(dirs ...string) string {
+	dir := strings.Join(dirs, ",")
 	return strings.Join([]string{"host=" + dir, "port=" + port, "user=postgres", "dbname=postgres", "sslmode=disable"}, " ")
 }
