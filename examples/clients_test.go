@@ -104,7 +104,7 @@ func python(t *testing.T, program string) {
 	}
 }
 
-// The Python client leaves a member that answers, but cannot serve the key.
+// The Python client leaves a member that answers, but cannot serve the key. Its events resume at another.
 func TestPythonAsksAnotherMember(t *testing.T) {
 	testenv.Program(t, "python3")
 	answers := func(status int, body string) string {
@@ -124,5 +124,17 @@ func TestPythonAsksAnotherMember(t *testing.T) {
 	cmd.Dir = "python"
 	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "7\n" {
 		t.Errorf("%v: %s", err, out)
+	}
+
+	const (
+		follow = `import client, sys; e = client.Cluster(sys.argv[1:]).events(); print(next(e)["text"], next(e)["text"])`
+		first  = `data: {"at": "2026-01-01T00:00:01Z", "text": "first"}` + "\n\n"
+		second = `data: {"at": "2026-01-01T00:00:01.5Z", "text": "second"}` + "\n\n"
+	)
+	cmd = exec.CommandContext(t.Context(), "python3", "-B", "-c", follow,
+		answers(502, ""), answers(200, first+second[:20]), answers(200, first+second))
+	cmd.Dir = "python"
+	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "first second\n" {
+		t.Errorf("events: %v: %s", err, out)
 	}
 }

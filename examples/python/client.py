@@ -106,6 +106,7 @@ class Cluster:
                                 latest = max(at, latest or at)
                                 yield event
                         heard = time.monotonic()
+                    raise ConnectionResetError("the stream has ended")
             except Problem as p:
                 if not p.may_pass() or time.monotonic() - heard > PATIENCE:
                     raise
