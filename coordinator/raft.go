@@ -149,5 +149,5 @@ func (c *local) noteFormed(p *membership.Placement) error {
 	if c.cfg.DataDir == "" || p.ClusterID == "" || c.formedBefore() {
 		return nil
 	}
-	return os.WriteFile(filepath.Join(c.cfg.DataDir, formedFile), []byte(p.ClusterID+"\n"), 0o600)
+	return writeLine(c.cfg.DataDir, formedFile, p.ClusterID)
 }

@@ -68,7 +68,11 @@ func Open(dir, member string, log hclog.Logger, watch *watchdog.Watch, skip []ui
 		return nil, err
 	}
 	// A crash while a snapshot was installed may have left entries that conflict with it.
-	if err := repairLog(db, snaps); err != nil {
+	err = repairLog(db, snaps)
+	if err == nil {
+		err = undoPartialBootstrap(db)
+	}
+	if err != nil {
 		db.Close()
 		return nil, explainLog(path, member, err)
 	}
@@ -229,6 +233,23 @@ func verifyEntries(db CheckedStore, indexes, skip []uint64) error {
 		}
 	}
 	return nil
+}
+
+// bootstrapTerm is the term of a cluster's first entry. Elections begin with the next one.
+const bootstrapTerm = 1
+
+// undoPartialBootstrap resets the term of a member that has crashed between the two writes of a
+// bootstrap: the term, and the first entry. Raft would take the term for a cluster, and refuse
+// every later bootstrap. The reset forgets no vote, because that term has no election.
+func undoPartialBootstrap(db CheckedStore) error {
+	// verifyEntries has read the term, so an error means that there is none.
+	if term, _ := db.GetUint64([]byte(CurrentTerm)); term != bootstrapTerm {
+		return nil
+	}
+	if last, err := db.LastIndex(); last > 0 || err != nil {
+		return err
+	}
+	return db.Set([]byte(CurrentTerm), make([]byte, numberSize)) // SetUint64 may end the goroutine
 }
 
 // newestIntactSnapshot returns the index and term of the newest snapshot that matches its checksum.
