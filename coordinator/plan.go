@@ -17,8 +17,10 @@ import (
 // it accepts, the error is a *Refusal.
 func (c *Coordinator) Plan(ctx context.Context, q admin.ChangeRequest) (plan admin.ChangePlan, err error) {
 	err = c.retryUntilReady(ctx, func() (*membership.Placement, error) {
-		c.CatchUp(ctx) // the operator's last command may have made this change possible
-		p := c.Placement()
+		p, err := c.placementToPlan(ctx)
+		if err != nil {
+			return nil, err
+		}
 		plan, err = c.plan(ctx, p, *changeCommand(q))
 		return p, err
 	})
@@ -26,6 +28,21 @@ func (c *Coordinator) Plan(ctx context.Context, q admin.ChangeRequest) (plan adm
 		return admin.ChangePlan{}, fmt.Errorf("plan change: %w", err)
 	}
 	return plan, nil
+}
+
+// placementToPlan returns this member's placement, which may lag if there is no leader. But it
+// waits for the leader's if its own is from before its start. A restarted member replays its Raft
+// log from the last snapshot, and would refuse changes for the reasons of a ring that is long gone.
+func (c *Coordinator) placementToPlan(ctx context.Context) (*membership.Placement, error) {
+	c.CatchUp(ctx) // the operator's last command may have made this change possible
+	p, self := c.Placement(), c.self.Load()
+	m, isListed := p.Member(self.ID)
+	listsThisStart := isListed && m.Incarnation == self.Incarnation && m.Start == self.Start
+	hasCluster := c.Joined() || c.ClusterID() != ""
+	if listsThisStart || !hasCluster {
+		return p, nil
+	}
+	return c.LeaderPlacement(ctx)
 }
 
 func (c *local) plan(ctx context.Context, p *membership.Placement, cmd membership.ChangeCommand) (admin.ChangePlan, error) {
@@ -54,6 +71,11 @@ func preview(p *membership.Placement, cmd membership.ChangeCommand) (previewed, 
 	cmd, r := membership.Resolve(p, cmd)
 	if r.Code == membership.CodeOK {
 		target, steps, r = membership.Preview(p, cmd)
+	}
+	if r.Code == membership.CodeInvalid && len(p.Base) == 0 && len(p.Founders) > 0 {
+		// The change is meant for the ring that the founders are about to form.
+		r = membership.Result{Code: membership.CodeNotReady,
+			Text: "the cluster has no ring yet; start all of its first members: " + plural.List(p.Founders, ", ")}
 	}
 	if r.Code != membership.CodeOK {
 		r.Version = p.Version
