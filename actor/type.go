@@ -24,7 +24,7 @@ type Options[S any] struct {
 	// Idle is how long an activation may go without messages before it ends. A negative value
 	// means that it never ends for that reason. The default is 5 min, or never if Run is set. An
 	// explicit Idle also ends Run, which starts again only when the key gets a message. An activation
-	// without Run or timers may end earlier, if its key is evicted from the cache.
+	// without Run or timers may end earlier, if its key is evicted from the cache or was deleted.
 	Idle    time.Duration
 	Mailbox int // maximum number of queued calls per key; default: the member's limit
 	// TTL makes a key expire that long after its last write: a successful call of a method defined with

@@ -32,6 +32,7 @@ type activation struct {
 	full        bool           // the next commit carries all pages, to write them under this epoch
 	loaded      bool           // the runner has loaded the current state
 	isTimed     bool           // it has an idle timer
+	hasDeleted  bool           // a message has deleted the state, and none has written one since
 	pinned      bool           // Executed.Pinned of the last message
 	pages       protocol.Pages // speculative state: includes writes that are not committed yet
 	size        protocol.CopySize
@@ -73,6 +74,9 @@ func (s actState) String() string {
 
 // mayRun reports whether an activation has a state on which it can run messages.
 func (a *activation) mayRun() bool { return a.state == active || a.state == reading }
+
+// isEvictable reports whether an activation has neither timers nor background work.
+func (a *activation) isEvictable() bool { return !a.pinned && !protocol.IsActive(a.pages) }
 
 // setPages replaces the activation's state.
 func (a *activation) setPages(pages []protocol.Page) {

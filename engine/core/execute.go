@@ -222,7 +222,9 @@ func (o *owner) executed(in *protocol.Executed) {
 			isRecorded = true
 			o.creations++ // the outcome will expire like a key, so it raises the rate limit of expiry
 		}
+		a.hasDeleted = size.State == 0 && (a.hasDeleted || a.size.State > 0)
 		a.size = size
+		o.watchIdleOnce(a) // a key without a state has an idle timeout, even if its type has none
 		// A message that changed only the @active marker is safe to execute again.
 		writes = slices.ContainsFunc(in.Changes, func(ch protocol.Change) bool { return ch.Name != protocol.ActivePage })
 		if slices.ContainsFunc(in.Changes, func(ch protocol.Change) bool { return protocol.IsDedupPage(ch.Name) }) {

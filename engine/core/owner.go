@@ -451,11 +451,18 @@ func (o *owner) end(a *activation, reason string) {
 // type sets none. Without it, each read of a nonexistent key would use memory forever.
 const missingKeyIdleTimeout = 5 * time.Minute
 
+// deletedKeyIdleTimeout is the longest idle timeout for an activation that has deleted its state, and
+// could be evicted. The activation keeps the tombstone from being collected, which frees the disk.
+const deletedKeyIdleTimeout = purgeAfter
+
 // idleTimeout returns the time without messages after which an activation ends, or 0 for never.
 func (o *owner) idleTimeout(a *activation) time.Duration {
 	d := o.env.configOf(a.slot.id.Type).Idle
 	if d == 0 && a.size.State == 0 {
-		return missingKeyIdleTimeout
+		d = missingKeyIdleTimeout
+	}
+	if a.hasDeleted && a.isEvictable() {
+		return min(d, deletedKeyIdleTimeout)
 	}
 	return d
 }
@@ -464,7 +471,8 @@ func (o *owner) idleTimeout(a *activation) time.Duration {
 // background work, the runner is asked first.
 func (o *owner) endIfIdle(a *activation) {
 	d := o.idleTimeout(a)
-	if d == 0 {
+	if d == 0 { // the key has got a state since the timer was set
+		a.isTimed = false
 		return
 	}
 	if left := a.used.Add(d) - o.env.now; left > 0 {
@@ -490,7 +498,7 @@ func (o *owner) isIdle(a *activation) bool {
 // evict ends the activation of a slot to free memory, unless it has messages or background work.
 func (o *owner) evict(s *slot) {
 	o.renew(s.act)
-	if a := s.act; a != nil && o.isIdle(a) && !a.pinned && !protocol.IsActive(a.pages) {
+	if a := s.act; a != nil && o.isIdle(a) && a.isEvictable() {
 		o.end(a, "evicted")
 	}
 }

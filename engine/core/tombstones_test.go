@@ -215,6 +215,34 @@ func TestLoneWriteIsRepaired(t *testing.T) {
 	}
 }
 
+// A delete frees the disk within a minute, however long the type keeps idle activations.
+func TestTombstoneDoesNotWaitForIdleTimeout(t *testing.T) {
+	for _, idle := range []time.Duration{0, time.Hour} {
+		s, call := forgetScene()
+		for _, c := range s.cores {
+			c.env.cfg.Types = map[string]protocol.TypeConfig{"t": {Idle: idle}}
+		}
+		deleted, rewritten := protocol.Key{Type: "t", Name: "deleted"}, protocol.Key{Type: "t", Name: "rewritten"}
+		call(deleted, "set")
+		call(rewritten, "set")
+		s.pass(protocol.Time(2 * maxIdleCheckInterval))
+		call(deleted, "delete")
+		call(rewritten, "delete")
+		call(rewritten, "set")
+		s.pass(protocol.Time(time.Minute))
+		activations := 0
+		for id, c := range s.cores {
+			activations += len(c.owner.acts)
+			if c.copies.peek(deleted).hasCopy() {
+				t.Errorf("idle timeout %v: %s still has the tombstone", idle, id)
+			}
+		}
+		if activations != 1 {
+			t.Errorf("idle timeout %v: got %d activations, want that of the rewritten key", idle, activations)
+		}
+	}
+}
+
 // TestReturningMemberPromisesWhatWasForgotten checks a member that returns to a key's replicas. It
 // must have promised at least as much as the others. This also holds if they forgot the key while
 // the member was away with its own copy.
