@@ -1,11 +1,14 @@
 package integration
 
 import (
+	"bufio"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -49,6 +52,40 @@ func TestUnit(t *testing.T) {
 	// The threshold is an exposure level of 1.5.
 	if out, err := exec.Command(analyze, "security", "--offline=yes", "--threshold=15", unit).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// unitSetting returns the words of all lines of the unit that have a setting.
+func unitSetting(t *testing.T, name string) []string {
+	return strings.Fields(strings.Join(submatches(`(?m)^`+name+`=(.*)$`, readFile(t, unitFile)), " "))
+}
+
+// The unit restarts a member after the signal of its watchdog, which Go handles like a panic or a fatal
+// error. It does not after a wrong configuration.
+func TestUnitRestartsOnlyAfterCrash(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
+	t.Parallel()
+	for args, wantRestart := range map[string]bool{"--dev --http-port 0 --cluster-port 0": true, "--config missing.hcl": false} {
+		script := fmt.Sprintf(`ulimit -c %s; exec "$0" agent %s`, unitSetting(t, "LimitCORE")[0], args)
+		agent := exec.CommandContext(waitContext(t), "sh", "-c", script, binary)
+		agent.Env = unitSetting(t, "Environment")
+		log, err := agent.StderrPipe()
+		if err == nil {
+			err = agent.Start()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		for lines := bufio.NewScanner(log); lines.Scan(); {
+			if strings.Contains(lines.Text(), "member is running") {
+				agent.Process.Signal(syscall.SIGABRT)
+			}
+		}
+		err = agent.Wait()
+		isFinal := slices.Contains(unitSetting(t, "RestartPreventExitStatus"), fmt.Sprint(agent.ProcessState.ExitCode()))
+		if got := err != nil && !isFinal; got != wantRestart {
+			t.Errorf("agent %s ends with %v: got the restart %t, want %t", args, err, got, wantRestart)
+		}
 	}
 }
 
