@@ -9,6 +9,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus"
           runbook: docs/operate/alerts.md#chainmailnometrics
+      # The other critical alerts need a member's metrics. A target that service discovery has dropped has no `up` either.
+      - alert: ChainmailClusterDown
+        expr: >-
+          group by (job) (up{job=~".*chainmail.*"} == 0 or last_over_time(chainmail_raft_leader[1d]))
+          unless group by (job) (chainmail_raft_leader)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No member of {{ $labels.job }} answers Prometheus"
+          runbook: docs/operate/alerts.md#chainmailclusterdown
       - alert: ChainmailNoLeader
         expr: max by (job) (chainmail_raft_leader) == 0
         for: 1m

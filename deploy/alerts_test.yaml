@@ -39,6 +39,30 @@ tests:
             exp_annotations:
               summary: "m1 does not answer Prometheus"
               runbook: docs/operate/alerts.md#chainmailnometrics
+  # The members of one cluster refuse connections, and those of another leave service discovery. A third loses one.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="chainmail-refuses", instance="m1"}', values: "1x9 0x1600"}
+      - {series: 'chainmail_raft_leader{job="chainmail-refuses", instance="m1"}', values: "1x9 stale"}
+      - {series: 'up{job="chainmail-leaves", instance="m1"}', values: "1x9 stale"}
+      - {series: 'chainmail_raft_leader{job="chainmail-leaves", instance="m1"}', values: "1x9 stale"}
+      - {series: 'up{job="chainmail", instance="m1"}', values: "1x9 0x1600"}
+      - {series: 'chainmail_raft_leader{job="chainmail", instance="m2"}', values: "1x1610"}
+    alert_rule_test:
+      - {alertname: ChainmailClusterDown, eval_time: 11m}
+      - alertname: ChainmailClusterDown
+        eval_time: 13m
+        exp_alerts:
+          - &refuses
+            exp_labels: {severity: critical, job: chainmail-refuses}
+            exp_annotations:
+              summary: "No member of chainmail-refuses answers Prometheus"
+              runbook: docs/operate/alerts.md#chainmailclusterdown
+          - exp_labels: {severity: critical, job: chainmail-leaves}
+            exp_annotations:
+              summary: "No member of chainmail-leaves answers Prometheus"
+              runbook: docs/operate/alerts.md#chainmailclusterdown
+      - {alertname: ChainmailClusterDown, eval_time: 25h, exp_alerts: [*refuses]}
   - interval: 1m
     input_series:
       - {series: 'chainmail_raft_leader{job="chainmail", instance="m1"}', values: "1x9 0x60"}
