@@ -147,6 +147,88 @@ func TestChartAfterDeletions(t *testing.T) {
 	r.exec(0, "hello", "kv", "get", "greeting")
 }
 
+// The scheduler spreads new pods evenly, and places a deleted one again however uneven the spread has become.
+func TestChartSpread(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	r := &release{kubelet: &kubelet{controlPlane: startControlPlane(t)}} // no pod runs
+	const apply = "helm template chainmail deploy/chart -s templates/serviceaccount.yaml -s templates/statefulset.yaml " +
+		"--set image=x,zoneLabel=%s,replicas=%d | kubectl apply -f -"
+	const deletePods = "kubectl delete pod --force "
+
+	t.Log("without zones: an install, and the loss of a machine while one in another zone is empty")
+	r.run("kubectl taint node a3 a4 c1 down:NoSchedule")
+	r.run(fmt.Sprintf(apply, "", 3))
+	r.awaitNodes("a1", "a2", "b1")
+	r.run("kubectl taint node c1 down-; kubectl taint node a1 down:NoSchedule; " + deletePods + "--field-selector spec.nodeName=a1")
+	r.awaitNodes("a2", "a2", "b1")
+	r.run("kubectl delete statefulset chainmail; " + deletePods + "--all; kubectl delete pvc --all; kubectl taint node a1 a3 a4 down-")
+
+	t.Log("with zones: an install, and growth")
+	r.run(fmt.Sprintf(apply, zoneLabel, 3))
+	r.awaitNodes("a", "b", "c")
+	r.run(fmt.Sprintf(apply, zoneLabel, 6))
+	r.awaitNodes("a", "a", "b", "b", "c", "c")
+
+	t.Log("two zones are down")
+	r.run("kubectl taint node b1 c1 down:NoSchedule; " + deletePods + "--all")
+	r.awaitNodes("a", "a")
+	r.run(fmt.Sprintf(apply, zoneLabel, 8))
+	r.awaitNodes("a", "a", "a", "a")
+
+	t.Log("the zones are uneven")
+	r.run("kubectl taint node b1 c1 down-; " + deletePods + "--all")
+	r.awaitNodes("a", "a", "a", "a", "b", "b", "c", "c")
+}
+
+// awaitNodes waits until the sorted nodes of the scheduled pods begin with the given prefixes.
+func (r *release) awaitNodes(want ...string) {
+	r.t.Helper()
+	r.await(fmt.Sprint("the pods are on ", want), func() error {
+		var list struct{ Items []pod }
+		r.must(errors.Join(r.provisionVolumes(), r.request("GET", defaultNamespace+"pods", nil, &list)))
+		var got []string
+		for _, p := range list.Items {
+			if p.Spec.NodeName != "" && p.Metadata.DeletionTimestamp == "" {
+				got = append(got, p.Spec.NodeName)
+			}
+		}
+		slices.Sort(got)
+		if !slices.EqualFunc(got, want, strings.HasPrefix) {
+			return fmt.Errorf("they are on %v", got)
+		}
+		return nil
+	})
+}
+
+// The probe and the hook of a pod work with an operator's token that is newer than the pod.
+func TestChartAfterRotation(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	const exitFailed, exitGaveUp = 1, 6
+	r := newRelease(t)
+	r.run("helm install chainmail deploy/chart --set image=chainmail,zoneLabel=" + zoneLabel)
+	r.connect()
+	r.run(binary + ` token ~/new.token operate
+		kubectl patch secret chainmail -p "{\"data\": {\"token\": \"$(base64 -w0 ~/new.token)\"}}"`)
+	r.run("helm upgrade chainmail deploy/chart --reuse-values --no-hooks")
+	for i := range 3 { // as the kubelet does a minute later
+		p, _ := r.find(fmt.Sprint("chainmail-", i))
+		r.prepareVolume(&p, p.Spec.Volumes[slices.IndexFunc(p.Spec.Volumes, func(v volumeSpec) bool { return v.Name == "acl" })])
+	}
+	r.exec(exitFailed, "the token is not valid", "members", "--token", r.token)
+
+	first, _ := r.find("chainmail-0")
+	main := first.Spec.Containers[0]
+	running := r.containerOf(&first, main)
+	running.env = append(running.env, "CLUSTER_TOKEN="+r.token) // a variable keeps its value
+	running.run(0, "", main.StartupProbe.Exec.Command...)
+	hook := slices.Concat(main.Lifecycle.PreStop.Exec.Command, []string{"--delay=0", "--timeout=3s"})
+	running.run(0, "may stop", hook...)
+	r.run(helmUpgrade)
+	r.signal("chainmail-2", syscall.SIGSTOP)
+	running.run(exitGaveUp, "chainmail-2", hook...)
+	r.signal("chainmail-2", syscall.SIGCONT)
+}
+
 // release is the chart under the name chainmail, in a Kubernetes of its own.
 type release struct {
 	*kubelet

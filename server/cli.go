@@ -37,6 +37,7 @@ type cli struct {
 
 	addrs                    []string
 	token, ca, cert, keyFile string
+	tokenFile                string // if set, it replaces token
 	format                   string
 	timeout                  time.Duration
 	yes                      bool
@@ -77,8 +78,12 @@ func (c *cli) root() *cobra.Command {
 		Use: c.name, Short: "Run and change a cluster of keyed, replicated, stateful actors",
 		SilenceErrors: true, SilenceUsage: true, CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			hasTokenFlag := cmd.Flags().Changed("token")
 			if err := fromEnv(cmd.Flags()); err != nil {
 				return err
+			}
+			if hasTokenFlag {
+				c.tokenFile = ""
 			}
 			if limit, _ := cmd.Flags().GetInt("limit"); limit < 0 { // 0 if the command has no such flag
 				return usage("--limit is %d; it must not be negative", limit)
@@ -94,6 +99,7 @@ func (c *cli) root() *cobra.Command {
 	f := root.PersistentFlags()
 	f.StringSliceVar(&c.addrs, "http-addr", []string{"127.0.0.1:8620"}, "addresses of members' HTTP APIs, tried in order")
 	f.StringVar(&c.token, "token", "", "token for the API; prefer CLUSTER_TOKEN, which other users cannot see")
+	f.StringVar(&c.tokenFile, "token-file", "", "file with the token for the API; overrides CLUSTER_TOKEN, but not --token")
 	f.StringVar(&c.ca, "ca-file", "", "CA that signed the API's certificate")
 	f.StringVar(&c.cert, "cert-file", "", "client certificate")
 	f.StringVar(&c.keyFile, "key-file", "", "key of the client certificate")
@@ -168,7 +174,11 @@ func (c *cli) client() (*api.Client, error) {
 		}
 		addrs[i] = a
 	}
-	cl := api.NewClient(addrs, c.token, c.network.newTransport(tlsConfig))
+	token, err := c.currentToken()
+	if err != nil {
+		return nil, err
+	}
+	cl := api.NewClient(addrs, token, c.network.newTransport(tlsConfig))
 	cl.FailFast = true
 	return cl, nil
 }

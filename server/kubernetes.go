@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,6 +18,10 @@ import (
 
 // revisionAnnotation identifies the values with which deploy/chart has rendered a StatefulSet.
 const revisionAnnotation = "chainmail/revision"
+
+// secretSyncTimeout is how long a changed Secret may take to reach all pods. With the defaults of the
+// kubelet, it takes up to two minutes.
+const secretSyncTimeout = 3 * time.Minute
 
 // kubernetesCmd holds what the pods of deploy/chart need, whose image has no shell and no kubectl.
 // Kubernetes runs these commands again if the API server fails.
@@ -63,6 +69,7 @@ func scaleCmd(c *cli) *cobra.Command {
 	cmd := newCommand("scale STATEFULSET PODS", cobra.ExactArgs(2), "Change the ring and the number of pods, in the safe order")
 	revision := cmd.Flags().String("revision", "",
 		"do nothing if the number of pods is right, unless the annotation "+revisionAnnotation+" has this value")
+	minZones := cmd.Flags().Int("min-zones", 0, "fail if the ring ends up in fewer zones")
 	c.addYesFlag(cmd)
 	withKubernetes(cmd, func(k *kubeClient, args []string) error {
 		pods, err := strconv.Atoi(args[1])
@@ -71,7 +78,7 @@ func scaleCmd(c *cli) *cobra.Command {
 		}
 		ctx, done := c.withExplicitTimeout(cmd)
 		defer done()
-		s := &scaling{cli: c, kube: k, name: args[0], pods: pods, revision: *revision}
+		s := &scaling{cli: c, kube: k, name: args[0], pods: pods, revision: *revision, minZones: *minZones}
 		return s.run(ctx)
 	})
 	return cmd
@@ -86,6 +93,7 @@ type scaling struct {
 	name     string // of the StatefulSet
 	pods     int
 	revision string
+	minZones int
 }
 
 func (s *scaling) run(ctx context.Context) error {
@@ -104,7 +112,27 @@ func (s *scaling) run(ctx context.Context) error {
 		s.cli.say("StatefulSet %s keeps its %d pods; the ring is checked after its update", s.name, s.pods)
 		return nil
 	}
-	return s.changeRing(ctx, targetChange{})
+	if err := s.changeRing(ctx, targetChange{}); err != nil || s.minZones == 0 {
+		return err
+	}
+	return s.cli.askAcrossRotation(ctx, secretSyncTimeout, s.checkZones)
+}
+
+// checkZones fails if the ring is in too few zones. For the scheduler, the spread is only a preference.
+func (s *scaling) checkZones(ctx context.Context, cl *api.Client) error {
+	p, err := (&targetChange{cli: s.cli, client: cl}).currentPlacement(ctx)
+	if err != nil {
+		return err
+	}
+	zones := map[string]bool{}
+	for _, m := range p.Base {
+		zones[m.Zone] = true
+	}
+	if len(zones) >= s.minZones {
+		return nil
+	}
+	return fail(exitPreflight, "make room in another zone, and raise replicas; or delete the release and its volumes, and install again",
+		"the members are only in the zones %q, and need %d to survive the loss of one", slices.Sorted(maps.Keys(zones)), s.minZones)
 }
 
 // setPods changes the number of pods, once those that will end have handed over.
@@ -143,7 +171,7 @@ func (s *scaling) changeRing(ctx context.Context, t targetChange) error {
 		t.request.Members = append(t.request.Members, s.podName(i))
 	}
 	slices.Sort(t.request.Members)
-	return s.cli.ask(ctx, func(_ context.Context, cl *api.Client) error {
+	return s.cli.askAcrossRotation(ctx, secretSyncTimeout, func(_ context.Context, cl *api.Client) error {
 		t.client = cl
 		return t.run(ctx)
 	})

@@ -12,6 +12,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/chainmailtest"
+	"chainmail/internal/test/testenv"
 )
 
 // inPod lets commands find an API server with the given objects, by the last part of their paths.
@@ -75,6 +80,22 @@ func TestScaleWhileClusterIsDown(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestScaleChecksZones(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		zones := func(i int, c *chainmail.Config) { c.Zone = "aab"[i : i+1] }
+		member := onlyMember{chainmailtest.New(t, chainmailtest.Options{Config: zones}).Node(0)}
+		c := cliOver(member, io.Discard, io.Discard)
+		c.addrs = []string{"inside://localhost"}
+		c.timeout = time.Minute
+		for minZones, want := range map[int]string{2: "<nil>", 3: `only in the zones ["a" "b"]`} {
+			s := &scaling{cli: c, minZones: minZones}
+			if got := fmt.Sprint(c.ask(t.Context(), s.checkZones)); !strings.Contains(got, want) {
+				t.Errorf("with at least %d zones: got %s, want %s", minZones, got, want)
+			}
+		}
+	})
 }
 
 func TestZoneIsLabelOfNode(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -22,18 +23,24 @@ func mayStopCmd(c *cli) *cobra.Command {
 	zone := cmd.Flags().String("zone", "", "all members of this zone, together")
 	delay := cmd.Flags().Duration("delay", 0, "wait this long first, for load balancers to drop the member; counts toward --timeout")
 	c.addTimeoutFlag(cmd, readyTimeout)
-	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, ids []string) error {
+	cmd.RunE = func(_ *cobra.Command, ids []string) error {
 		if *zone == "" && cmd.Flags().Changed("zone") {
 			return usage("--zone needs the name of a zone")
 		}
 		if slices.Contains(ids, "") { // it would mean the asked member
 			return usage("an ID is empty")
 		}
+		ctx, done := context.WithTimeout(cmd.Context(), c.timeout)
+		defer done()
 		if !syncx.Sleep(ctx, *delay) { // not afterwards, when the answer would be outdated
 			return usage("--delay must be shorter than --timeout")
 		}
-		return c.waitMayStop(ctx, cl, url.Values{"members": {strings.Join(ids, ",")}, "zone": {*zone}})
-	})
+		// Kubernetes stops a pod as soon as its hook ends, even with an error. So no failure that may
+		// pass must end this command early.
+		return c.askAcrossRotation(ctx, c.timeout, func(ctx context.Context, cl *api.Client) error {
+			return c.waitMayStop(ctx, cl, url.Values{"members": {strings.Join(ids, ",")}, "zone": {*zone}})
+		})
+	}
 	return cmd
 }
 
@@ -56,6 +63,8 @@ func (c *cli) waitMayStop(ctx context.Context, cl *api.Client, query url.Values)
 	err := poll(ctx, func() (bool, error) {
 		v, err := api.MayStop.Query(query).Call(ctx, cl, nil)
 		switch {
+		case isMemberInTrouble(err):
+			v.Obstacle = err.Error()
 		case err != nil:
 			return false, err
 		case v.Permanent:
@@ -76,4 +85,11 @@ func (c *cli) waitMayStop(ctx context.Context, cl *api.Client, query url.Values)
 		return fail(exitGaveUp, "cluster status", "not safe to stop after %s: %s", c.timeout, cmp.Or(obstacle, err.Error()))
 	}
 	return err
+}
+
+// isMemberInTrouble reports whether a member has failed to answer for a reason of its own, such as overload.
+func isMemberInTrouble(err error) bool {
+	p, ok := errors.AsType[*api.Problem](err)
+	return ok && !isTransient(err) && !p.Silent &&
+		(p.Status == http.StatusTooManyRequests || p.Status >= http.StatusInternalServerError)
 }

@@ -2,9 +2,13 @@ package server
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,6 +16,7 @@ import (
 
 	"chainmail"
 	"chainmail/chainmailtest"
+	"chainmail/internal/api"
 	"chainmail/internal/test/testenv"
 )
 
@@ -88,6 +93,65 @@ func TestMayStopWaitsForTheAgentToListen(t *testing.T) {
 				t.Errorf("with the timeout %s: got exit code %d, want %d\n%s", timeout, got, want, &out)
 			}
 		}
+	})
+}
+
+// guardedMember is a network on which one member accepts only a token. It first fails with each of failures.
+type guardedMember struct {
+	onlyMember
+	token    string
+	failures chan int // HTTP statuses
+}
+
+func (m guardedMember) RoundTrip(r *http.Request) (*http.Response, error) {
+	p := api.Problem{Status: http.StatusUnauthorized, Code: "unauthorized"}
+	select {
+	case status := <-m.failures:
+		p = api.Problem{Status: status, Code: "any"}
+	default:
+		if r.Header.Get("Authorization") == "Bearer "+m.token {
+			return m.onlyMember.RoundTrip(r)
+		}
+	}
+	w := httptest.NewRecorder()
+	w.Header().Set("Content-Type", "application/problem+json")
+	w.WriteHeader(p.Status)
+	err := json.NewEncoder(w).Encode(p)
+	return w.Result(), err
+}
+
+// Kubernetes stops a pod when its hook fails, so neither a rotation nor an overload must end the wait.
+func TestMayStopOutlastsFailuresThatMayPass(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "token")
+	setToken := func(text string) {
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Error(err)
+		}
+	}
+	t.Setenv("CLUSTER_TOKEN", "old")
+	t.Setenv("CLUSTER_TOKEN_FILE", file)
+	inScene(t, 3, func(t *testing.T, s *scene) {
+		member := guardedMember{onlyMember{s.Node(0)}, "new", make(chan int, 2)}
+		expect := func(flags string, wantCode int, wantSeconds time.Duration) {
+			t.Helper()
+			var out strings.Builder
+			began := time.Now()
+			code := cliOver(member, &out, &out).run(t.Context(), strings.Fields("may-stop --http-addr inside://localhost "+flags))
+			if seconds := time.Since(began) / time.Second; code != wantCode || seconds != wantSeconds {
+				t.Errorf("%q: got exit code %d after %d s, want %d after %d s\n%s", flags, code, seconds, wantCode, wantSeconds, &out)
+			}
+		}
+		setToken("")
+		expect("", exitUsage, 0)
+		setToken("old")
+		expect("--token wrong", exitFailed, 0)
+		expect("--token new", exitOK, 0)
+		expect("--timeout 4500ms", exitFailed, 4)
+		time.AfterFunc(2500*time.Millisecond, func() { setToken("new\n") })
+		expect("", exitOK, 3)
+		member.failures <- http.StatusTooManyRequests
+		member.failures <- http.StatusInternalServerError
+		expect("", exitOK, 0)
 	})
 }
 

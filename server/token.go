@@ -1,16 +1,19 @@
 package server
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"chainmail/internal/api"
+	"chainmail/internal/syncx"
 	"chainmail/server/internal/agent"
 )
 
@@ -38,4 +41,41 @@ func tokenCmd(c *cli) *cobra.Command {
 		return err
 	}
 	return cmd
+}
+
+// currentToken returns the token for the API. It reads --token-file at each call.
+func (c *cli) currentToken() (string, error) {
+	if c.tokenFile == "" {
+		return c.token, nil
+	}
+	text, err := os.ReadFile(c.tokenFile)
+	if err != nil {
+		return "", usage("--token-file: %v", err)
+	}
+	words := strings.Fields(string(text))
+	if len(words) != 1 {
+		return "", usage("--token-file %s must contain only a token, as `cluster token` writes it", c.tokenFile)
+	}
+	return words[0], nil
+}
+
+// rotationPollInterval is the pause before a refused --token-file is read again.
+const rotationPollInterval = time.Second
+
+// askAcrossRotation is like ask. But while the token of --token-file is refused, it calls f again,
+// with pauses of up to maxWait in total. A new token reaches that file and the members at different
+// times.
+func (c *cli) askAcrossRotation(ctx context.Context, maxWait time.Duration, f func(context.Context, *api.Client) error) error {
+	for waited := time.Duration(0); ; waited += rotationPollInterval {
+		err := c.ask(ctx, f)
+		p, isProblem := errors.AsType[*api.Problem](err)
+		isRefused := isProblem && (p.Code == "unauthorized" || p.Code == "forbidden")
+		if !isRefused || c.tokenFile == "" || waited >= maxWait {
+			return err
+		}
+		c.progress("waiting for a valid token in %s: %v", c.tokenFile, err)
+		if !syncx.Sleep(ctx, rotationPollInterval) {
+			return err
+		}
+	}
 }

@@ -2,7 +2,7 @@
 replicas: 3
 
 # The label of the nodes that gives members their zone, usually topology.kubernetes.io/zone. The pods are then
-# spread evenly over the zones, of which there must be at least 3. Set it at the install: a volume stays in its zone.
+# spread over the zones that have room, which must be at least 3. Set it at the install: a volume stays in its zone.
 # This needs the right to create a ClusterRole, which lets the members' service account get nodes.
 zoneLabel: ""
 

@@ -61,23 +61,31 @@ securityContext:
 
 {{/*
 How the members are spread. The copies of a key are in different zones. Without zones, any two members
-share keys, so they must not share a machine while another one has fewer.
+share keys, so they should not share a machine while another one has fewer.
+
+These are only preferences. A requirement would also apply to a pod whose volume has fixed its place long
+ago, and keep it pending while another zone is down or has fewer members. The Job checks the zones instead.
 */}}
 {{- define "chainmail.spread" -}}
+{{- $members := printf "{matchLabels: %s}" (include "chainmail.memberLabels" .) -}}
 topologySpreadConstraints:
-  - topologyKey: kubernetes.io/hostname
-    whenUnsatisfiable: {{ if .Values.zoneLabel }}ScheduleAnyway{{ else }}DoNotSchedule{{ end }}
+  {{- range list "kubernetes.io/hostname" .Values.zoneLabel | compact | uniq }}
+  - topologyKey: {{ quote . }}
+    whenUnsatisfiable: ScheduleAnyway
     maxSkew: 1
     nodeTaintsPolicy: Honor
-    labelSelector: {matchLabels: {{ include "chainmail.memberLabels" . }}}
-  {{- if .Values.zoneLabel }}
-  - topologyKey: {{ .Values.zoneLabel | quote }}
-    whenUnsatisfiable: DoNotSchedule
-    maxSkew: 1
-    minDomains: 3
-    nodeTaintsPolicy: Honor
-    labelSelector: {matchLabels: {{ include "chainmail.memberLabels" . }}}
+    labelSelector: {{ $members }}
   {{- end }}
+{{- with .Values.zoneLabel }}
+affinity:
+  nodeAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+      nodeSelectorTerms: [{matchExpressions: [{key: {{ quote . }}, operator: Exists}]}]
+  # The constraints above share one score, in which an empty machine outweighs a zone with fewer members.
+  podAntiAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - {weight: 100, podAffinityTerm: {topologyKey: {{ quote . }}, labelSelector: {{ $members }}}}
+{{- end }}
 {{- end }}
 
 {{/* The members' configuration. It must not depend on replicas, or scaling would restart all members. */}}

@@ -61,7 +61,10 @@ spec:
       annotations: {{ toJson .Values.scaleJob.podAnnotations }}
     spec:
       {{- /* The members' anti-affinity could keep this pod from every machine. */}}
-      {{- omit .Values.podSpec "affinity" "topologySpreadConstraints" | toYaml | nindent 6 }}
+      {{- omit .Values.podSpec "affinity" "topologySpreadConstraints" "shareProcessNamespace" | toYaml | nindent 6 }}
+      # A crash must not look like wrong usage. With GOTRACEBACK=crash, Go dies of SIGABRT instead of
+      # exiting with 2, unless it is process 1.
+      shareProcessNamespace: {{ not .Values.podSpec.hostPID }}
       serviceAccountName: {{ $name }}-scale
       restartPolicy: Never
       containers:
@@ -78,6 +81,11 @@ spec:
             - --yes
           # The Secret is optional, because before the first install it is neither there nor needed.
           env:
+            - {name: GOTRACEBACK, value: crash}
+            {{- if .Values.zoneLabel }}
+            - {name: CLUSTER_MIN_ZONES, value: "3"} # an older image would refuse the flag
+            {{- end }}
+            - {name: CLUSTER_TOKEN_FILE, value: /etc/cluster-ca/token} # as in the members' pods
             - name: CLUSTER_TOKEN
               valueFrom:
                 secretKeyRef: {name: {{ include "chainmail.secretName" . | quote }}, key: token, optional: true}
@@ -90,5 +98,5 @@ spec:
         - name: ca
           secret:
             secretName: {{ include "chainmail.secretName" . | quote }}
-            items: [{key: ca.pem, path: ca.pem}]
+            items: [{key: ca.pem, path: ca.pem}, {key: token, path: token}]
             optional: true

@@ -17,7 +17,7 @@
     {{- $_ := set $data . (b64enc (randAlphaNum 48)) }}
   {{- end }}
 {{- end }}
-{{- $operator := printf "operate sha256:%s" (b64dec $data.token | sha256sum) }}
+{{- $operator := printf "operate sha256:%s" (b64dec $data.token | trim | sha256sum) }}
 {{- $scraper := printf "sha256:%s" (get $data "read-token" | b64dec | sha256sum) }}
 {{- /* Pods of 0.1.0 mount the key "tokens", and would not start again with the right metrics in it. */}}
 {{- $oldRight := ternary "read" "metrics" (get $data "tokens" | b64dec | contains (printf "read %s" $scraper)) }}

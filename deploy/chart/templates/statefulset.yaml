@@ -73,6 +73,9 @@ spec:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_INDEX, valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
             - {name: CLUSTER_CA_FILE, value: /etc/cluster-ca/ca.pem}
+            # The probe and the hook read the file, which follows the Secret. CLUSTER_TOKEN does not. It is for the
+            # application, and for an image that knows no such file.
+            - {name: CLUSTER_TOKEN_FILE, value: /etc/cluster-acl/token}
             - {name: CLUSTER_TOKEN, valueFrom: {secretKeyRef: {name: {{ include "chainmail.secretName" . | quote }}, key: token}}}
             {{- range .Values.env }}
             - {{ toJson . }}
@@ -128,7 +131,7 @@ spec:
         - name: acl
           secret:
             secretName: {{ include "chainmail.secretName" . | quote }}
-            items: [{key: {{ if .Values.existingSecret }}tokens{{ else }}tokens-2{{ end }}, path: tokens}]
+            items: [{key: {{ if .Values.existingSecret }}tokens{{ else }}tokens-2{{ end }}, path: tokens}, {key: token, path: token}]
         - name: ca-key
           secret:
             secretName: {{ include "chainmail.secretName" . | quote }}
