@@ -12,6 +12,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
 	"chainmail/internal/status"
+	"chainmail/ring"
 )
 
 // StatusProblem is something that is wrong or unusual in a cluster, with its remedy.
@@ -88,6 +89,7 @@ func (l *problemList) addRaft(f facts) {
 		l.add(levelBad, cmp.Or(notReady, "no cluster is known"), NoClusterHint)
 		return
 	case f.Leader == "":
+		l.addUnavailableKeys(f) // first, because it matters more to users than its cause
 		l.add(levelBad, "member "+f.Member+" reaches no leader, so members cannot change: "+f.noLeader, "cluster members")
 	}
 	if notReady != "" {
@@ -96,6 +98,33 @@ func (l *problemList) addRaft(f facts) {
 	if f.awaitsVote {
 		l.add(levelNotice, "member "+f.Member+" is on the ring and does not vote yet", "")
 	}
+}
+
+// addUnavailableKeys adds that keys lack a majority of their replicas, as far as the asked member can tell.
+// It is for a cluster without a leader, in which nobody marks members as down.
+func (l *problemList) addUnavailableKeys(f facts) {
+	missing := slices.Concat(f.Down, f.needed(func(m admin.MemberStatus) bool { return !m.Reachable }))
+	slices.Sort(missing)
+	isMissing := func(id string) bool { return slices.Contains(missing, id) }
+	var available, unavailable int // replica sets
+	for _, n := range slices.Compact(slices.Sorted(maps.Values(f.placement.Replicas))) {
+		for set := range f.placement.ReplicaSets(n) {
+			if membership.HasMajority(set, isMissing) {
+				available++
+			} else {
+				unavailable++
+			}
+		}
+	}
+	if unavailable == 0 {
+		return
+	}
+	which := "no key answers"
+	if available > 0 {
+		which = "some keys do not answer"
+	}
+	l.add(levelBad, fmt.Sprintf("%s at member %s: %s unreachable, and a key needs a majority of its replicas",
+		which, f.Member, subjectOf(missing)), startAgain(missing)+"; or, if running or lost, see why there is no leader")
 }
 
 // addMembers adds the members that are down, or are up and do not work.
@@ -116,8 +145,9 @@ func (l *problemList) addMembers(f facts) {
 		switch {
 		case status.IsAnyNeededForQuorum(f.placement, down): // their removal would be refused
 			next += "; " + f.declareLostHint()
+		case f.Leader == "": // members cannot change
 		case len(without(down, f.HeldBack.Remove)) == len(down): // else an operator's removal would fail the same check
-			next += ", or: cluster change apply --remove " + strings.Join(down, ",")
+			next += ", or: " + f.removalCommand(down)
 		}
 		l.add(levelBad, subjectOf(down)+" down", next)
 	}
@@ -315,6 +345,20 @@ func (s Status) missingMembersHint() string {
 		return "cluster change watch"
 	}
 	return "cluster change apply --add ID"
+}
+
+// removalCommand returns the command that takes members off the ring. If too few would remain for all
+// replicas, a mere removal would be refused, so it replaces them.
+func (f facts) removalCommand(ids []string) string {
+	command := "cluster change apply --remove " + strings.Join(ids, ",")
+	staying := slices.DeleteFunc(slices.Clone(f.placement.Target), func(m ring.Member) bool { return slices.Contains(ids, m.ID) })
+	if len(staying) < min(membership.MaxReplicas(f.placement), len(f.placement.Target)) {
+		command += " --add NEW"
+	}
+	if f.Running != nil {
+		command += " --retarget"
+	}
+	return command
 }
 
 // storeMissingHint returns what to do about f.StoreMissing.

@@ -99,6 +99,37 @@ func TestMostUrgentProblemIsFirst(t *testing.T) {
 	}
 }
 
+// withReplicas gives the keys of f three replicas, and those of the type cache the given number.
+func withReplicas(f *facts, cache int) {
+	f.placement.Ring = ring.Params{Hash: ring.HashV1, VNodes: 4}
+	f.placement.Replicas = map[string]int{"": 3, "cache": cache}
+	for i := range f.placement.Base {
+		f.placement.Base[i].Weight = 1
+	}
+}
+
+func TestUnavailableKeysPrecedeRaft(t *testing.T) {
+	for _, c := range []struct {
+		want                 string
+		unreachable, ofCache int
+	}{
+		{"No key answers at member a: members b and c are unreachable", 2, 3},
+		{"Some keys do not answer at member a: member b is unreachable", 1, 1},
+		{"Member a reaches no leader", 1, 3},
+	} {
+		f := healthyFacts()
+		withReplicas(&f, c.ofCache)
+		f.Leader = ""
+		for i := range c.unreachable {
+			f.activity.Members[1+i].Reachable = false
+		}
+		f.Problems = problemsOf(f)
+		if got := f.summary().Text; !strings.HasPrefix(got, c.want) {
+			t.Errorf("got the summary %q, want %q", got, c.want)
+		}
+	}
+}
+
 func TestAdviceFitsTheOtherProblems(t *testing.T) {
 	for _, c := range []struct {
 		name, want, unwanted string
@@ -111,6 +142,16 @@ func TestAdviceFitsTheOtherProblems(t *testing.T) {
 		{"a removal is held back", "start b again", "apply --remove", func(f *facts) {
 			f.Down = []string{"b"}
 			f.HeldBack = membership.HeldBack{Check: "replicas", Remove: f.Down}
+		}},
+		{"too few members would remain", "apply --remove b --add NEW", "--retarget", func(f *facts) {
+			withReplicas(f, 3)
+			f.Down = []string{"b"}
+		}},
+		{"there is no leader", "start b again", "apply --remove", func(f *facts) { f.Down, f.Leader = []string{"b"}, "" }},
+		{"a joiner is down", "apply --remove d --retarget", "NEW", func(f *facts) {
+			withReplicas(f, 3)
+			f.placement.Target = append(f.placement.Target, ring.Member{ID: "d"})
+			f.Down, f.Running = []string{"d"}, &membership.Change{Add: []string{"d"}}
 		}},
 		{"a joiner without copies is down too", "declare-lost b}", "declare-lost b d", func(f *facts) {
 			f.Down, f.StoreMissing = []string{"b", "d"}, []string{"b"}
