@@ -58,15 +58,17 @@ func (a api) pdf(w http.ResponseWriter, r *http.Request) {
 	w.Write(d.PDF)
 }
 
-// seats sends the taken seats of an event, and then each change, as server-sent events.
+// seats sends the taken seats of an event, and then each change, as server-sent events. An event of the type
+// progress follows the taken seats, and is repeated while nothing changes.
 func (a api) seats(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("X-Accel-Buffering", "no") // or nginx would hold the events back
 	for e, err := range Seats.WatchAll(r.Context(), a.cluster, r.PathValue("key")+"/", rpc.WithProgress()) {
 		switch {
 		case err != nil:
 			return // The browser reconnects.
 		case e.Progress:
-			fmt.Fprint(w, ": alive\n\n")
+			fmt.Fprint(w, "event: progress\ndata:\n\n")
 		case e.Deleted:
 			fmt.Fprintf(w, "data: %s free\n\n", path.Base(e.Key))
 		default:
