@@ -30,6 +30,12 @@ type browser struct {
 // openPage opens a page in a new browser.
 func openPage(t *testing.T, url string) *browser {
 	t.Helper()
+	return openPageAt(t, t.TempDir(), url)
+}
+
+// openPageAt is like openPage, for a browser that has its settings and certificates in the directory home.
+func openPageAt(t *testing.T, home, url string) *browser {
+	t.Helper()
 	program := testenv.Program(t, "chromium")
 	in, to, err := os.Pipe()
 	if err != nil {
@@ -40,7 +46,8 @@ func openPage(t *testing.T, url string) *browser {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(program, "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars",
-		"--no-proxy-server", "--user-data-dir="+t.TempDir(), "--remote-debugging-pipe")
+		"--no-proxy-server", "--user-data-dir="+home, "--remote-debugging-pipe")
+	cmd.Env = append(os.Environ(), "HOME="+home)
 	cmd.ExtraFiles = []*os.File{in, out} // file descriptors 3 and 4
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -61,6 +68,7 @@ func openPage(t *testing.T, url string) *browser {
 	b.call("Target.createTarget", map[string]any{"url": url}, &page)
 	b.call("Target.attachToTarget", map[string]any{"targetId": page.TargetID, "flatten": true}, &page)
 	b.session = page.SessionID
+	b.await(`location.href != "about:blank"`)
 	return b
 }
 
@@ -171,15 +179,28 @@ func (b *browser) pick(selector, value string) {
 // click clicks on an element.
 func (b *browser) click(selector string) {
 	b.t.Helper()
-	var at struct{ X, Y float64 }
+	b.clickAt(b.center(selector), 1)
+}
+
+type point struct{ X, Y float64 }
+
+// center scrolls to an element, and returns its center.
+func (b *browser) center(selector string) (at point) {
+	b.t.Helper()
 	b.run(fmt.Sprintf(`(() => {
 		const x = %s;
 		x.scrollIntoView({block: "center", behavior: "instant"});
 		const r = x.getBoundingClientRect();
 		return {x: r.x + r.width / 2, y: r.y + r.height / 2};
 	})()`, b.element(selector)), &at)
+	return at
+}
+
+// clickAt clicks on a point. count is 2 for the second click of a double click.
+func (b *browser) clickAt(at point, count int) {
+	b.t.Helper()
 	for _, what := range []string{"mousePressed", "mouseReleased"} {
-		b.call("Input.dispatchMouseEvent", map[string]any{"type": what, "x": at.X, "y": at.Y, "button": "left", "clickCount": 1}, nil)
+		b.call("Input.dispatchMouseEvent", map[string]any{"type": what, "x": at.X, "y": at.Y, "button": "left", "clickCount": count}, nil)
 	}
 }
 
@@ -238,27 +259,44 @@ func inBrowser(t *testing.T, program string) {
 	b.shows("problem", "")
 }
 
-// livePage checks that the page of the example tickets shows a seat when it is held.
+// livePage checks that the page of the example tickets waits for its event, shows a seat when it is held, fits
+// on a phone, and tells when its member is gone.
 func livePage(t *testing.T, program string) {
 	testenv.SkipUnlessNightly(t)
-	_, public := publicMember(t, program)
+	m, public := publicMember(t, program)
 	base := "http://" + public
 	put := func(path, body string) {
 		t.Helper()
-		r, _ := http.NewRequest(http.MethodPut, base+path, strings.NewReader(body))
+		r, _ := http.NewRequest(http.MethodPut, base+path+"?timeout=1m", strings.NewReader(body))
 		resp, err := http.DefaultClient.Do(r)
 		if err != nil || resp.StatusCode != http.StatusOK {
 			t.Fatalf("%s: got %v, %v, want status 200", path, resp, err)
 		}
 		resp.Body.Close()
 	}
-	put("/events/gig", `{"seats": 50, "cents": 2500}`)
-	put("/customers/ada", `{"email": "ada@example.com"}`)
 	b := openPage(t, base+"/events/gig/live")
-	b.shows("seats", "50")
-	var ok bool
-	b.run(`document.head.insertAdjacentHTML("beforeend", "<style>main span:not(.held) { display: none }</style>"); true`, &ok)
-	b.shows("seats", "")
-	put("/holds/gig/7", `"ada"`)
-	b.shows("seats", "7")
+	hold := func(seat string) {
+		t.Helper()
+		put("/events/gig", `{"seats": 50, "cents": 2500}`)
+		put("/customers/ada", `{"email": "ada@example.com"}`)
+		b.shows("notice", "")
+		b.shows("seats", "50")
+		put("/holds/gig/"+seat, `"ada"`)
+		b.await(`[...document.querySelectorAll("main .held")].map(x => x.innerText).join() == ` + seat)
+	}
+	b.shows("notice", "does not exist yet")
+	hold("7")
+	b.fitsPhone("seats")
+	b.screenshot("seats")
+
+	if err := m.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	b.shows("notice", "may be out of date")
+	b.screenshot("seats-stale")
+	if err := errors.Join(os.RemoveAll(m.Data()), m.Start()); err != nil { // its store was in memory
+		t.Fatal(err)
+	}
+	b.shows("notice", "does not exist yet")
+	hold("9")
 }

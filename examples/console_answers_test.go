@@ -31,6 +31,8 @@ func openConsole(t *testing.T, answers map[string]func() string) *browser {
 	t.Cleanup(func() { h.Close() })
 	mux := http.NewServeMux()
 	mux.Handle("/ui/", h)
+	answers["/v1/allowed"] = func() string { return `{"change_members": true}` }
+	answers["/v1/placement"] = func() string { return `{"revision": 1}` }
 	for path, f := range answers {
 		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, f()) })
 	}

@@ -61,7 +61,8 @@ func (b *browser) chooseAsReader(selector string) {
 	b.t.Helper()
 	b.await(`(sessionStorage.setItem("chainmail-token", "look"), ` + b.element(selector) + `.click(),
 		sessionStorage.setItem("chainmail-token", "call"), true)`)
-	b.await(b.element(".problem") + `.innerText.includes("needs the right write")`)
+	b.shows("receipt", "needs the right write")
+	b.receipt("It has not taken effect")
 }
 
 // TestConsole looks at a cluster and changes it with the console.
@@ -126,16 +127,20 @@ func TestConsole(t *testing.T) {
 	b.shows("plan", "Choose who joins or leaves")
 	b.click("#plan input[value=d]")
 	b.shows("plan", "1 step: +d")
-	b.choose("#plan button:enabled")
+	b.doubleClick("#plan button:enabled")
+	b.receipt("has begun")
 	b.shows("change", "+d, copying")
 	b.shows("change", "Waiting for d")
-	b.choose("#pause")
+	b.doubleClick("#pause")
+	b.receipt("is paused")
 	b.shows("change", "Resume")
-	b.choose("#pause")
+	b.doubleClick("#pause")
+	b.receipt("is running")
 	b.shows("change", "Pause")
 	b.readable("change")
 	b.choose("#abort")
-	b.click("#sure button")
+	b.doubleClick("#sure button")
+	b.receipt("is aborted")
 	b.shows("change", "")
 	b.choose("#events button")
 	b.shows("events", "aborted")
@@ -143,7 +148,14 @@ func TestConsole(t *testing.T) {
 	internalmember.Of(nodes[2]).Crash()
 	b.shows("health", "c is down")
 	b.await(`document.title == "Member c is down"`)
+	b.shows("health", "--remove c --add NEW")
 	b.readable("down")
+
+	internalmember.Of(nodes[1]).Crash()
+	b.await(`document.title == "No key answers at member a"`)
+	b.choose("#health summary")
+	b.shows("health", "reaches no leader")
+	b.screenshot("no-quorum")
 }
 
 // readable checks that the page and its tables fit on a phone, that all texts have enough contrast in both
@@ -151,12 +163,8 @@ func TestConsole(t *testing.T) {
 func (b *browser) readable(page string) {
 	b.t.Helper()
 	b.await("document.images.length == 0")
-	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": true}, nil)
-	var width int
-	if b.run("document.documentElement.scrollWidth", &width); width > 360 {
-		b.t.Errorf("on a screen of 360 pixels, the page %s has %d", page, width)
-	}
-	for _, width := range []int{360, 768, 900, wideWindow} {
+	b.fitsPhone(page)
+	for _, width := range []int{360, 768, 900, wideWindow, largeWindow} {
 		b.resize(width)
 		var cutOff []string
 		if b.run(overflowing, &cutOff); len(cutOff) > 0 {
@@ -192,17 +200,38 @@ func (b *browser) readable(page string) {
 		}
 	}
 	const inHeader = 6
-	if controls <= inHeader {
+	if controls == 0 || controls <= inHeader && b.text("receipt") == "" { // a dialog hides the others
 		b.t.Errorf("the page has only %d controls and pictures", controls)
 	}
 }
 
-// wideWindow is a width in pixels at which tables have a row of headings.
-const wideWindow = 1100
+// fitsPhone switches to the screen of a phone, and checks that the page is no wider.
+func (b *browser) fitsPhone(page string) {
+	b.t.Helper()
+	const phone = 360
+	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": phone, "height": 740, "deviceScaleFactor": 1, "mobile": true}, nil)
+	b.awaitFrame()
+	var width int
+	if b.run("document.documentElement.scrollWidth", &width); width > phone {
+		b.t.Errorf("on a screen of %d pixels, the page %s has %d", phone, page, width)
+	}
+}
+
+// Widths of windows, in pixels.
+const (
+	wideWindow  = 1100 // most tables have a row of headings
+	largeWindow = 1920
+)
+
+// awaitFrame waits until the page has handled a change of its size.
+func (b *browser) awaitFrame() {
+	b.call("Runtime.evaluate", map[string]any{"expression": "new Promise(requestAnimationFrame)", "awaitPromise": true}, nil)
+}
 
 func (b *browser) resize(width int) {
 	b.call("Emulation.setDeviceMetricsOverride",
 		map[string]any{"width": width, "height": 1100, "deviceScaleFactor": 1, "mobile": false}, nil)
+	b.awaitFrame()
 }
 
 // overflowing returns the texts of the tables and cells that one must scroll sideways to read.
@@ -267,12 +296,14 @@ func TestConsoleDrawsARun(t *testing.T) {
 	b.chooseAsReader("#resume")
 	b.readable("paused-run")
 	isFixed.Store(true)
-	b.choose("#resume")
+	b.doubleClick("#resume")
+	b.receipt("The run is resumed")
 	b.choose("#steps a")
 	b.shows("run", "sleeps until")
 	b.shows("run", "<img src=x")
 	b.choose("#cancel")
-	b.choose("#sure button")
+	b.doubleClick("#sure button")
+	b.receipt("The run is")
 	b.shows("run", "canceled")
 	b.await("(history.back(), true)")
 	b.shows("run", "failed")
@@ -327,13 +358,13 @@ func TestConsoleShowsAndCallsActors(t *testing.T) {
 		return actor.None{}, nil
 	})
 	n := startDev(t, shops)
-	keys := []string{" ", "%2F", ".", "..", "/../../leave?#&+; \\", hostile, strings.Repeat("long", 256), "\xff"} // sorted
-	for i, key := range keys {
+	keys := []string{" ", "%2F", ".", "..", "/../../leave?#&+; \\", hostile, "a//b", "a/b", strings.Repeat("long", 256), "\xff"}
+	for i, key := range keys { // they are sorted
 		if _, err := open.Ask(t.Context(), n, key, int64(1000+i)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	b := openPage(t, serveConsole(t, n)+"#/actors/shop")
+	b := openPage(t, newProxy(t, serveConsole(t, n)).console+"#/actors/shop")
 	b.resize(wideWindow)
 	b.login("look")
 	b.shows("keys", hostile)
@@ -355,16 +386,12 @@ func TestConsoleShowsAndCallsActors(t *testing.T) {
 	b.click("#call textarea")
 	b.write(exact)
 	b.chooseAsReader("#call button")
-	b.await(`(real => fetch = (url, options) => options.body ? (fetch = real)(url, options).then(() => { throw Error("lost answer") })
-		: real(url, options))(fetch)`)
 	b.choose("#call button")
-	b.shows("call", "lost answer")
-	b.choose("#call button")
-	b.shows("answer", exact)
+	b.receipt("Answer " + exact)
 	b.choose(`#title [href="#/actors/shop"]`)
 	b.choose("#keys tr:nth-child(6) a")
 	b.shows("state", "Cents "+exact)
-	b.shows("state", "Calls 2 ") // the first one, and one for both clicks
+	b.shows("state", "Calls 2 ")
 	b.choose("#state [name=next]")
 	b.shows("state", `53 entries Key Value 50 "dish 50"`)
 	b.readable("actor")
@@ -456,22 +483,19 @@ func TestConsoleSendsSignals(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := openPage(t, serveConsole(t, n)+"#/workflows/refund/order-17")
-	offers := func(want string) {
-		t.Helper()
-		b.await(fmt.Sprintf(`[...document.querySelectorAll("main button")].map(x => x.innerText).join(", ") == %q`, want))
-	}
 	b.login("look")
 	b.shows("run", "waits for the signal approved or rejected")
-	b.awaitLoaded()
-	offers("")
+	b.offers("")
 	b.login("call")
-	offers("Cancel the run, Send approved, Send rejected")
+	b.offers("Cancel the run, Send approved, Send rejected")
 	b.readable("waiting-run")
 	b.click("#signals textarea")
 	b.write(`"ada"`)
 	b.choose("#signals button")
-	offers("Cancel the run, Send paid")
+	b.receipt("has taken the signal")
+	b.offers("Cancel the run, Send paid")
 	b.choose("#signals button")
+	b.receipt("has taken the signal")
 	b.shows("run", `Output "ada"`)
-	offers("")
+	b.offers("")
 }

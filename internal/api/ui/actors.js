@@ -1,8 +1,9 @@
 // The pages about actors: their types, the keys of a type, and one actor.
 
-import { encodeKey, get, getExact, keyPath, newIdempotencyHeader, post, showKey, useLoad } from "./api.js";
+import { defineAction, Verdict } from "./actions.js";
+import { encodeKey, get, getExact, keyPath, showKey, useAllowed, useLoad } from "./api.js";
 import {
-  Filters, html, KeyLink, Loaded, NextPage, pageURL, Problem, Section, Table, Time, Title, useAction, useRef, useState, Value,
+  Filters, html, KeyLink, Loaded, NextPage, pageURL, Problem, Reload, Section, Table, Time, Title, useState, Value,
 } from "./components.js";
 import { count, few, percent } from "./format.js";
 
@@ -63,7 +64,7 @@ export function KeysPage({ overview, type, query }) {
   const after = query.get("after") ?? ""; // a result of encodeKey, or the cursor of an index
   const indexQuery = new URLSearchParams({ ...text && { value: text }, after, limit: pageSize });
   const page = useLoad(getKeys, index
-    ? `indexes/${keyPath(type, encodeURIComponent(index))}?${indexQuery}`
+    ? `indexes/${encodeURIComponent(type)}/${encodeURIComponent(index)}?${indexQuery}`
     : `actors?${new URLSearchParams({ type, prefix: text, limit: pageSize })}&after=${after}`);
   const indexes = useLoad(getIndexes, "indexes").data?.filter(x => x.type === type).map(x => x.index) ?? (index ? [index] : []);
   return html`
@@ -80,7 +81,7 @@ export function KeysPage({ overview, type, query }) {
         <${KeyTable} type=${type} declared=${overview.fields[type]} items=${items} hasOwners=${!index} />
         <${NextPage} query=${query} after=${next}>Next keys<//>
         ${!index && text && items[0]?.key !== text && html`<p class="actions">
-          <a href=${pageURL("actors", type, { key: text })}>Open the key ${text}</a>
+          <a href=${pageURL("actors", type, { key: text })}>Open the key ${showKey(encodeKey({ key: text }))}</a>
         </p>`}`}
       <//>
     </section>`;
@@ -111,15 +112,13 @@ function KeyTable({ type, declared, items, hasOwners }) {
 }
 
 export function ActorPage({ overview, type, encodedKey, query }) {
-  const statePath = `states/${keyPath(type, encodedKey)}?limit=${pageSize}`;
+  const statePath = `states/${keyPath(type, encodedKey)}&limit=${pageSize}`;
   const messagesPath = `messages?type=${encodeURIComponent(type)}&key=${encodedKey}`;
   const state = useLoad(getState, statePath);
   const replicas = useLoad(get, "copies/" + keyPath(type, encodedKey), () => 5000);
   const waiting = useLoad(get, messagesPath);
   const deadLetters = useLoad(getExact, messagesPath + "&dead=true");
-  const methods = useLoad(get, "types");
-  const reload = () => [state, replicas, waiting, deadLetters].forEach(x => x.reload());
-  const isCallable = m => m.type === type && (m.reads || overview.right !== "read");
+  const allowed = useAllowed(type, encodedKey);
   const fieldRow = (f, stamp) => [f.name, f.container
     ? html`<${Container} key=${stamp} first=${f} statePath=${statePath} />`
     : html`<${Value} value=${f.value} error=${f.error} />`];
@@ -130,15 +129,15 @@ export function ActorPage({ overview, type, encodedKey, query }) {
   return html`
     <${Title} text=${showKey(encodedKey)} parents=${[["Actors", "#/actors"], [type, pageURL("actors", type)]]} />
     <section id="state">
-      <div class="title"><h2>State</h2><button class="quiet" onClick=${reload}>Reload</button></div>
+      <div class="title"><h2>State</h2><${Reload} /></div>
       <${Loaded} of=${state}>${({ stamp, fields, warning }) => html`
         <${Problem} error=${warning && { message: warning }} />
         <${Table} columns=${["Field", "Value"]} rows=${fields.map(f => fieldRow(f, stamp))}
           empty=${stamp ? "The state has no visible field." : "The key has no state. It was never written, or was deleted."} />`}
       <//>
     </section>
-    <${Section} id="call" title="Call a method"><${Loaded} of=${methods}>${all => html`
-      <${MethodChoice} methods=${all.filter(isCallable)} encodedKey=${encodedKey} onDone=${reload} />`}
+    <${Section} id="call" title="Call a method"><${Loaded} of=${allowed}>${({ methods }) => html`
+      <${MethodChoice} methods=${methods} type=${type} encodedKey=${encodedKey} />`}
     <//><//>
     <${Section} id="replicas" title="Replicas"><${Loaded} of=${replicas}>${all => html`
       <${Table} columns=${["Member", "Stamp", "Pages", "Activation", "Waits for"]} rows=${all.map(replicaRow)} />`}
@@ -175,43 +174,50 @@ function Container({ first, statePath }) {
       <${Table} columns=${columns} rows=${entries.map(row)} />`}
     <//>
     ${first.next && html`<p class="actions">
-      <button class="quiet" disabled=${!cursors.length} onClick=${() => setCursors(cursors.slice(0, -1))}>Previous</button>
-      <button class="quiet" name="next" disabled=${!next} onClick=${() => setCursors([...cursors, next])}>Next</button>
+      <button class="quiet repeats" disabled=${!cursors.length} onClick=${() => setCursors(cursors.slice(0, -1))}>Previous</button>
+      <button class="quiet repeats" name="next" disabled=${!next} onClick=${() => setCursors([...cursors, next])}>Next</button>
     </p>`}`;
 }
 
-function MethodChoice({ methods, ...rest }) {
+/** Answer shows what a method has answered. */
+export const Answer = ({ value }) => html`<div id="answer"><small>Answer</small><${Value} value=${value} maxLength=${600} /></div>`;
+
+const call = defineAction("call", ({ answer }) => html`<${Verdict}>Done<//><${Answer} value=${answer} />`);
+
+/** @param {{methods: import("./api.js").Method[], type: string, encodedKey: string}} props */
+function MethodChoice({ methods, type, encodedKey }) {
   const [name, setName] = useState();
-  // A write without a message is never the default, because one click would run it.
-  const m = methods.find(x => x.method === name) ?? methods.find(x => x.reads) ?? methods.find(x => x.takes !== "-");
+  // A write without a message is never the default, because one click would run it. Nor is a private method.
+  const usual = methods.filter(x => !x.private);
+  const m = methods.find(x => x.method === name) ?? usual.find(x => x.reads) ?? usual.find(x => x.takes !== "-");
   if (!methods.length) return html`<p class="none">The type has no method that you may call.</p>`;
+  const traits = x => [!x.reads && "writes", x.private && "private"].filter(Boolean).join(", ");
+  const send = body => call({
+    title: `Call ${m.method} on ${type}/${showKey(encodedKey)}`, path: "actors/" + keyPath(type, encodedKey, m.method), body, reads: m.reads,
+  });
   return html`
     <p class="filters"><select aria-label="Method" value=${m?.method ?? ""} onChange=${e => setName(e.target.value)}>
       ${!m && html`<option value="">Choose a method</option>`}
-      ${methods.map(x => html`<option value=${x.method}>${x.method}${x.reads ? "" : " (writes)"}</option>`)}
+      ${methods.map(x => html`<option value=${x.method}>${x.method}${traits(x) && ` (${traits(x)})`}</option>`)}
     </select></p>
-    ${m && html`<${CallForm} key=${m.method} method=${m} ...${rest} />`}`;
+    ${m && html`<${MessageForm} key=${m.method} takes=${m.takes} action="Call ${m.method}" onSubmit=${send} />`}`;
 }
 
-// The message begins empty. A template with zero values could overwrite a state with one click.
-export function CallForm({ method: m, encodedKey, onDone, action = "Call " + m.method, answerName = "Answer" }) {
-  const { run, answer, error, isRunning } = useAction(onDone);
-  const last = useRef({});
-  const call = e => {
+/**
+ * MessageForm asks for the message of a method. It begins empty, because a template with zero values
+ * could overwrite a state with one click.
+ * @param {{takes: string, action: string, onSubmit: (message?: string) => void}} props
+ */
+export function MessageForm({ takes, action, onSubmit }) {
+  const submit = e => {
     e.preventDefault();
-    const message = new FormData(e.target).get("message");
-    // The same idempotency key makes it safe to click again after an unknown outcome.
-    const isRetry = error && (!error.status || error.status >= 429) && message === last.current.message;
-    if (!isRetry) last.current = { message, headers: m.reads ? {} : newIdempotencyHeader() };
-    run(post("actors/" + keyPath(m.type, encodedKey, m.method), message, last.current.headers));
+    onSubmit(e.target.message?.value);
   };
-  return html`<form onSubmit=${call}>
-    ${m.takes !== "-" && html`<label>
-      <small>Message in JSON: <code>${m.takes}</code></small>
+  return html`<form onSubmit=${submit}>
+    ${takes !== "-" && html`<label>
+      <small>Message in JSON: <code>${takes}</code></small>
       <textarea name="message" rows="3" required spellcheck=${false}></textarea>
     </label>`}
-    <button disabled=${isRunning}>${action}</button>
-    <${Problem} error=${error} />
-    ${answer !== undefined && html`<div id="answer" role="status"><small>${answerName}</small><${Value} value=${answer} /></div>`}
+    <button>${action}</button>
   </form>`;
 }

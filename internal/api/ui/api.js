@@ -4,21 +4,67 @@ const { useEffect, useState } = preactHooks;
 
 const tokenItem = "chainmail-token"; // in the session's storage, which ends with the tab
 const timeoutMs = 15000;
+const retryMs = 2000; // after a read has failed for a reason that may pass
+const allowedRefreshMs = 10000; // the token file may change at any time
 
+/**
+ * @typedef {object} Failure What a request throws.
+ * @property {string} message
+ * @property {string} [hint] what to do next
+ * @property {number} [status] of the HTTP response
+ * @property {string} [code] of the member's problem
+ * @property {boolean} [isUnreachable] no member has answered
+ * @property {boolean} [isUnknown] if the request was a write, it may have taken effect
+ * @property {boolean} [isExpired] the actor has forgotten the outcome
+ * @property {boolean} [isTransient] the same request may succeed later
+ */
+
+export const getToken = () => sessionStorage.getItem(tokenItem) ?? "";
 export const setToken = token => sessionStorage.setItem(tokenItem, token);
 
-// The API is beside the console, under whatever prefix.
-async function request(path, options = {}) {
-  const token = sessionStorage.getItem(tokenItem);
-  const headers = { ...options.headers, ...token && { Authorization: "Bearer " + token } };
-  const response = await fetch("../v1/" + path, { ...options, headers, signal: AbortSignal.timeout(timeoutMs) });
-  if (response.ok) return response;
-  throw errorOf(await response.json().catch(() => ({})), response.status);
+/**
+ * asHeader returns the UTF-8 bytes of a text. fetch would refuse other characters than Latin-1, and control characters.
+ * @param {string} text
+ */
+const asHeader = text => String.fromCharCode(...new TextEncoder().encode(text.replace(/[\0-\x1f\x7f]/g, encodeURIComponent)));
+
+/**
+ * request sends a request to the API, which is beside the console under whatever prefix. It throws a Failure.
+ * @template T
+ * @param {string} path below /v1/
+ * @param {(response: Response) => Promise<T>} read
+ * @param {RequestInit} [options]
+ * @returns {Promise<T>}
+ */
+async function request(path, read, options = {}) {
+  const headers = { ...options.headers, ...getToken() && { Authorization: "Bearer " + asHeader(getToken()) } };
+  try {
+    const response = await fetch("../v1/" + path, { ...options, headers, signal: AbortSignal.timeout(timeoutMs) });
+    if (response.ok) return await read(response);
+    throw failureOf({ ...await response.json().catch(() => ({})), status: response.status });
+  } catch (error) {
+    if (error.status) throw error;
+    // The connection has failed, or the body is cut off, or it is a page such as the login of a proxy.
+    throw unreachable(error.name === "TimeoutError" ? `No answer has arrived within ${timeoutMs / 1000} s.` : "No answer has arrived.");
+  }
 }
 
-function errorOf(problem, status) {
-  const error = new Error(problem.detail ?? `The server answered ${status}`);
-  return Object.assign(error, { status, code: problem.code, hint: problem.hint });
+/** @type {(message: string, status?: number) => Failure} */
+const unreachable = (message, status) => ({ message, status, isUnreachable: true, isUnknown: true, isTransient: true });
+
+/**
+ * failureOf converts the body of an error response. Only a member sends a problem. A proxy's 502, 503 or
+ * 504 does not tell whether it has passed the request on.
+ * @param {object} problem as in problem.go, or only a status
+ * @returns {Failure}
+ */
+function failureOf({ status, type, code, detail, hint, unknown_outcome, expired }) {
+  const isTransient = status === 429 || status >= 500;
+  if (String(type).startsWith("urn:chainmail:")) {
+    return { message: detail, hint, status, code, isTransient, isExpired: expired, isUnknown: unknown_outcome || code === "internal" };
+  }
+  if (status >= 500) return unreachable(`A proxy has answered ${status} in place of the member.`, status);
+  return { message: `A proxy or the application has refused the request with the status ${status}.`, status, isTransient };
 }
 
 // parseExact keeps the digits of integers that a Number would round. Those become JSON.rawJSON
@@ -26,20 +72,21 @@ function errorOf(problem, status) {
 const parseExact = text => JSON.parse(text, (_, value, context) =>
   Number.isInteger(value) && !Number.isSafeInteger(value) && context ? JSON.rawJSON(context.source) : value);
 
-export const get = async path => (await request(path)).json();
+const readExact = async response => parseExact(await response.text());
+
+export const get = path => request(path, response => response.json());
 
 // getExact is for answers with the application's values.
-export const getExact = async path => parseExact(await (await request(path)).text());
+export const getExact = path => request(path, readExact);
 
-export const post = async (path, body, headers) =>
-  parseExact(await (await request(path, { method: "POST", body, headers })).text());
-
-// newIdempotencyHeader is for writes, because browsers may repeat a request after a lost connection.
-export const newIdempotencyHeader = () => ({ "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") });
+// post is for queries. Writes go through an action; see actions.js.
+export const post = (path, body, headers) => request(path, readExact, { method: "POST", body, headers });
 
 // getEvents returns the first events of a stream of server-sent events. EventSource cannot send a token.
-export async function getEvents(path, limit) {
-  const reader = (await request(path)).body.pipeThrough(new TextDecoderStream()).getReader();
+export const getEvents = (path, limit) => request(path, response => readEvents(response, limit));
+
+async function readEvents(response, limit) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   const events = [];
   for (let incomplete = ""; events.length < limit;) {
     const { value, done } = await reader.read();
@@ -48,7 +95,7 @@ export async function getEvents(path, limit) {
     incomplete = blocks.pop();
     for (const block of blocks) {
       const field = name => block.split("\n").find(line => line.startsWith(name))?.slice(name.length);
-      if (field("event: ") === "problem") throw errorOf(JSON.parse(field("data: ")));
+      if (field("event: ") === "problem") throw failureOf(JSON.parse(field("data: ")));
       if (field("data: ") && !field("event: ")) events.push(parseExact(field("data: ")));
     }
   }
@@ -56,26 +103,45 @@ export async function getEvents(path, limit) {
   return events.slice(0, limit);
 }
 
-// useLoad returns { data, error, reload } for load(path). After each answer, intervalOf(data) may
-// return the milliseconds until the next request. After an error, data stays as it was.
+const reloaders = new Set(); // has a function for each useLoad on the page
+
+/** reload makes all parts of the page load their data again. */
+export const reload = () => reloaders.forEach(reloadPart => reloadPart());
+
+// useLoad returns { data, error } for load(path). After each answer, intervalOf(data) may return the
+// milliseconds until the next request. A transient error is retried, and keeps the last data.
 export function useLoad(load, path, intervalOf = () => 0) {
   const [result, setResult] = useState({});
   const [reloads, setReloads] = useState(0);
   useEffect(() => {
     let timer, isObsolete = false;
+    const reloadPart = () => setReloads(n => n + 1);
     const poll = async () => {
-      const next = await load(path).then(data => ({ data, error: undefined }), error => ({ error }));
+      const { data, error } = await load(path).then(data => ({ data }), error => ({ error }));
       if (isObsolete) return;
-      setResult(last => ({ ...last.path === path && last, ...next, path }));
-      const interval = intervalOf(next.data);
+      setResult(last => ({ path, error, data: error?.isTransient && last.path === path ? last.data : data }));
+      const interval = error?.isTransient ? retryMs : intervalOf(data);
       // A hidden tab gets no animation frames, so it sends no requests.
       if (interval) timer = setTimeout(() => requestAnimationFrame(poll), interval);
     };
+    reloaders.add(reloadPart);
     poll();
-    return () => { isObsolete = true; clearTimeout(timer); };
+    return () => { isObsolete = true; clearTimeout(timer); reloaders.delete(reloadPart); };
   }, [path, reloads]);
-  return { ...result.path === path && result, reload: () => setReloads(n => n + 1) };
+  return result.path === path ? result : {};
 }
+
+/**
+ * @typedef {{method: string, reads: boolean, private: boolean, takes: string}} Method
+ * @typedef {{change_members: boolean, methods: Method[]}} Allowed
+ */
+
+/**
+ * useAllowed asks the member what the viewer may do with the cluster, and with a key if there is one.
+ * @returns {{data?: Allowed, error?: Failure}}
+ */
+export const useAllowed = (type = "", encodedKey = "") =>
+  useLoad(get, `allowed?type=${encodeURIComponent(type)}&key=${encodedKey}`, () => allowedRefreshMs);
 
 // A key may be any bytes, which a string cannot hold. So pages keep it percent-encoded.
 export function encodeKey({ key, key_base64 }) {
@@ -86,19 +152,23 @@ export function encodeKey({ key, key_base64 }) {
 // decode undoes percent-encoding. Unlike decodeURIComponent, it does not fail on invalid UTF-8.
 export const decode = encoded => new URLSearchParams("x=" + encoded).get("x");
 
+// invisible matches the characters that look like nothing, or like a blank without being one.
+const invisible = /(?! )[\p{C}\p{Z}]/gu;
+
 // showKey returns a percent-encoded key as text. It quotes one whose characters are not all visible.
 export function showKey(encoded) {
   try {
     const key = decodeURIComponent(encoded);
-    return /^$|^\s|\s$|\s\s|\p{C}/u.test(key) ? JSON.stringify(key) : key;
+    if (!/^$|^[ "]| $|  /.test(key) && key.search(invisible) < 0) return key;
+    return JSON.stringify(key).replace(invisible, c => `\\u{${c.codePointAt().toString(16)}}`);
   } catch {
     return encoded + " (not UTF-8)";
   }
 }
 
-// keyPath returns TYPE/KEY or TYPE/KEY/METHOD for a path of the API.
-export function keyPath(type, encodedKey, ...method) {
-  const parts = [encodeURIComponent(type), encodedKey, ...method.map(encodeURIComponent)];
-  const hasDotSegment = parts.some(part => /^\.\.?$/.test(decode(part))); // see byKey in keys.go
-  return parts.join(hasDotSegment ? "%2F" : "/");
-}
+/**
+ * keyPath returns TYPE?key=KEY or TYPE/METHOD?key=KEY for a URL of the API. In the path, a browser or a
+ * proxy would resolve the dots and merge the slashes of a key, and so address another one.
+ * @type {(type: string, encodedKey: string, ...method: string[]) => string}
+ */
+export const keyPath = (type, encodedKey, ...method) => `${[type, ...method].map(encodeURIComponent).join("/")}?key=${encodedKey}`;

@@ -1,6 +1,7 @@
 // The running change of members, and the plan for a new one.
 
-import { newIdempotencyHeader, post, useLoad } from "./api.js";
+import { defineAction, Verdict } from "./actions.js";
+import { post, useLoad } from "./api.js";
 import { Dialog, html, useState } from "./components.js";
 import { bytes, count, duration, few, percent, short } from "./format.js";
 
@@ -9,18 +10,50 @@ const adviceDelayNs = 60e9;
 
 const stepText = step => step.replace(/(^| )-/g, "$1−");
 
-export function Change({ change, mayOperate, action }) {
+const steerChange = defineAction("steer", ({ answer: change }) =>
+  html`<${Verdict}>The change ${change.id} is ${change.paused && change.outcome === "running" ? "paused" : change.outcome}<//>`);
+
+/** @type {(id: string, verb: "Pause" | "Resume" | "Abort") => void} */
+const steer = (id, verb) =>
+  steerChange({ title: `${verb} the change ${id}`, path: `changes/${encodeURIComponent(id)}:${verb.toLowerCase()}`, isSetting: true });
+
+const submit = defineAction("submit", ({ answer: change, overview }) => html`
+  <${Verdict}>The change ${change.id} has begun<//>
+  ${overview && change.remove?.includes(overview.status.member) && html`<${Departure} overview=${overview} removed=${change.remove} />`}`);
+
+/** isDeparting reports whether the member that serves the page is being removed. */
+export function isDeparting({ status, members, change }) {
+  const state = members.find(m => m.id === status.member)?.state;
+  return ["leaving", "draining", "left"].includes(state) || Boolean(change?.remove?.includes(status.member));
+}
+
+/** Departure warns that the page will stop working. */
+export const Departure = ({ overview, removed }) => html`<p class="notice">
+  <span>Member ${overview.status.member} serves this page, and stops when it has left. <${Elsewhere} overview=${overview} removed=${removed} /></span>
+</p>`;
+
+/**
+ * Elsewhere links to the same page at members that stay.
+ * @param {{overview: object, removed?: string[]}} props
+ */
+export function Elsewhere({ overview: { status, members, change }, removed = change?.remove ?? [] }) {
+  const others = members.filter(m => m.http && m.reachable && m.id !== status.member && !removed.includes(m.id));
+  const link = (m, i) => html`${i > 0 && ", "}<a href="${location.protocol}//${m.http}/ui/${location.hash}">member ${m.id}</a>`;
+  return others.length > 0 && html`The same page is at ${others.slice(0, 3).map(link)}.`;
+}
+
+export function Change({ change, mayChange }) {
   const [abortID, setAbortID] = useState(); // another change may begin while the question is open
-  const steer = (id, verb) => action.run(post(`changes/${encodeURIComponent(id)}:${verb}`));
+  const toggle = change.paused ? "Resume" : "Pause";
   return html`<section id="change" aria-label="Running change">
     <${Chain} ...${change} />
     <ul class="reasons">${reasonsOf(change).map(text => html`<li>${text}</li>`)}</ul>
-    ${mayOperate && html`<p class="actions">
-      <button id="pause" onClick=${() => steer(change.id, change.paused ? "resume" : "pause")}>${change.paused ? "Resume" : "Pause"}</button>
+    ${mayChange && html`<p class="actions">
+      <button id="pause" onClick=${() => steer(change.id, toggle)}>${toggle}</button>
       <button id="abort" class="quiet" onClick=${() => setAbortID(change.id)}>Abort</button>
     </p>`}
     ${abortID && html`<${Dialog} id="sure" title="Abort the change?" action="Abort" isDangerous
-      onSubmit=${() => steer(abortID, "abort")} onClose=${() => setAbortID()}>
+      onSubmit=${() => steer(abortID, "Abort")} onClose=${() => setAbortID()}>
       <p>Finished steps are kept. The ring stays as it is now.</p>
     <//>`}
   </section>`;
@@ -58,7 +91,7 @@ async function loadPlan(body) {
   return add.length + remove.length ? post("changes:plan", body) : undefined;
 }
 
-export function PlanDialog({ overview, action, onClose }) {
+export function PlanDialog({ overview, onClose }) {
   const [members] = useState(overview.members); // a choice must keep its meaning while the dialog is open
   const target = members.filter(m => m.state === "active" || m.state === "joining").map(m => m.id);
   const [chosen, setChosen] = useState(target);
@@ -71,7 +104,7 @@ export function PlanDialog({ overview, action, onClose }) {
   const { data: plan, error } = useLoad(loadPlan, JSON.stringify(request));
   const accept = plan?.checks.filter(c => c.warning).map(c => c.name) ?? [];
   const body = () => JSON.stringify({ ...request, accept, expect_version: plan.version, by: "console" });
-  const apply = () => action.run(post("changes", body(), newIdempotencyHeader()));
+  const apply = () => submit({ title: "Change the ring", path: "changes", body: body() });
   return html`<${Dialog} id="plan" title="Change the ring" onSubmit=${apply} onClose=${onClose}
     action=${accept.length > 0 ? "Accept the warnings and apply" : "Apply"} isDangerous=${accept.length > 0}
     isDisabled=${!plan?.checks.every(c => c.ok || c.warning)}>
@@ -82,20 +115,21 @@ export function PlanDialog({ overview, action, onClose }) {
       </label>`)}
     </fieldset>
     <div class="planned" aria-live="polite">
-      ${plan && html`<${Plan} ...${plan} />`}
+      ${plan && html`<${Plan} ...${plan} overview=${overview} />`}
       ${error && html`<p class="wrong">${error.message}</p>`}
       ${!plan && !error && "Choose who joins or leaves the ring."}
     </div>
   <//>`;
 }
 
-function Plan({ steps, estimate, checks }) {
+function Plan({ steps, estimate, checks, overview }) {
   // These include the members that the running change removes.
   const leaving = steps.flatMap(s => s.step.split(" ")).filter(s => s.startsWith("-")).map(s => s.slice(1));
   return html`
     <p>${count(steps.length, "step", "steps")}: ${few(steps.map(s => stepText(s.step)), 8).join(", ")}</p>
     <p>${estimate ? estimateText(estimate) : "It is not known how much moves."}</p>
     ${leaving.length > 0 && html`<p>Then these processes will end: ${few(leaving, 8).join(", ")}.</p>`}
+    ${leaving.includes(overview.status.member) && html`<${Departure} overview=${overview} removed=${leaving} />`}
     ${checks.filter(c => !c.ok).map(c => html`<p class=${!c.warning && "wrong"}>${c.why}</p>`)}`;
 }
 

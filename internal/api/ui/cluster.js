@@ -1,21 +1,20 @@
 // The page about the cluster: its health, load, members and events.
 
+import { useAllowed } from "./api.js";
 import { Change, PlanDialog } from "./change.js";
 import { Charts } from "./charts.js";
-import { html, KeyLink, Problem, Section, Table, Time, useAction, useState, useTitle } from "./components.js";
+import { html, KeyLink, Section, Table, Time, useState, useTitle } from "./components.js";
 import { bytes, count, duration, number, percent } from "./format.js";
 
-export function ClusterPage({ overview, isStale, reloadOverview }) {
-  const action = useAction(reloadOverview);
-  const mayOperate = overview.right === "operate";
+export function ClusterPage({ overview, isStale }) {
+  const mayChange = useAllowed().data?.change_members && !isStale;
   const link = key => html`<${KeyLink} overview=${overview} of=${key} />`;
   return html`
-    ${!isStale && html`<${Health} ...${overview.health} />`}
-    <${Problem} error=${action.error} />
-    ${overview.change && html`<${Change} change=${overview.change} mayOperate=${mayOperate} action=${action} />`}
+    ${!isStale && html`<${Health} ...${overview.health}><${OtherProblems} problems=${overview.status.problems?.slice(1) ?? []} /><//>`}
+    ${overview.change && html`<${Change} change=${overview.change} mayChange=${mayChange} />`}
     ${overview.status.cluster_id && html`
       <${Charts} at=${overview.at} load=${overview.load} />
-      <${Members} overview=${overview} mayOperate=${mayOperate} action=${action} />
+      <${Members} overview=${overview} mayChange=${mayChange} />
       <div class="columns">
         <${Section} id="hot" title="Busy keys">
           <${Table} columns=${["Key", "Owner", "Messages"]} empty="No key gets many calls."
@@ -29,13 +28,27 @@ export function ClusterPage({ overview, isStale, reloadOverview }) {
       <${Events} events=${overview.events} />`}`;
 }
 
-export function Health({ level, text, next }) {
-  useTitle(text);
+/** splitProblem returns the headline of a problem's text, and its reason or "". */
+export const splitProblem = (text = "") => [...text.split(/: (.*)/s), ""];
+
+export function Health({ level, text, next, children }) {
+  const [headline, reason] = splitProblem(text);
+  useTitle(headline);
   return html`<section id="health" data-level=${level} aria-live="polite">
-    <h1 class="status">${text}</h1>
+    <h1 class="status">${headline}</h1>
+    ${reason && html`<p class="next">Why: ${reason}</p>`}
     ${next && html`<p class="next">Next: ${next}</p>`}
+    ${children}
   </section>`;
 }
+
+/** @param {{problems: {level: string, text: string, next?: string}[]}} props */
+const OtherProblems = ({ problems }) => problems.length > 0 && html`<details class="next">
+  <summary>${count(problems.length, "other finding", "other findings")}</summary>
+  <ul>${problems.map(p => html`<li data-level=${p.level}>
+    <span class="status">${p.text}</span>${p.next && html`<small>Next: ${p.next}</small>`}
+  </li>`)}</ul>
+</details>`;
 
 // colorOf returns the attributes that give an element the color of a member. That depends only on its
 // ID. IDs with consecutive numbers are 55/144 of the range of hues apart, so that any few of them differ much.
@@ -48,7 +61,7 @@ function colorOf(id) {
 
 const shareOf = ({ members, owners }, id) => owners.filter(i => members[i] === id).length / (owners.length || 1);
 
-function Members({ overview, mayOperate, action }) {
+function Members({ overview, mayChange }) {
   const [chosen, choose] = useState(); // the member whose part of the ring stands out
   const [isPlanning, setPlanning] = useState(false);
   const troubledFirst = overview.members.toSorted((a, b) => !troubleOf(a).level - !troubleOf(b).level);
@@ -57,7 +70,7 @@ function Members({ overview, mayOperate, action }) {
     <div>
       <div class="title">
         <h2>Members</h2>
-        ${mayOperate && html`<button id="edit" class="quiet" onClick=${() => setPlanning(true)}>Change</button>`}
+        ${mayChange && html`<button id="edit" class="quiet" onClick=${() => setPlanning(true)}>Change</button>`}
       </div>
       <div class="scroll"><table>
         <thead><tr>
@@ -71,7 +84,7 @@ function Members({ overview, mayOperate, action }) {
         </tbody>
       </table></div>
     </div>
-    ${isPlanning && html`<${PlanDialog} overview=${overview} action=${action} onClose=${() => setPlanning(false)} />`}
+    ${isPlanning && html`<${PlanDialog} overview=${overview} onClose=${() => setPlanning(false)} />`}
   </section>`;
 }
 

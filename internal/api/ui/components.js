@@ -1,6 +1,6 @@
 // What all pages share. Preact turns each interpolated text into a text node, whatever it contains.
 
-import { encodeKey, showKey } from "./api.js";
+import { encodeKey, reload, showKey } from "./api.js";
 import { truncate } from "./format.js";
 
 export const html = htm.bind(preact.h);
@@ -27,27 +27,61 @@ export function Title({ text, parents = [] }) {
   </div>`;
 }
 
-export const useTitle = text => useLayoutEffect(() => { document.title = text; }, [text]);
+const titles = new Set(); // the latest one names the tab
+
+/** useTitle names the tab while its component is shown. Then the earlier name returns. */
+export const useTitle = text => useLayoutEffect(() => {
+  const title = { text };
+  const update = () => { document.title = [...titles].at(-1)?.text ?? "Chainmail"; };
+  titles.add(title);
+  update();
+  return () => { titles.delete(title); update(); };
+}, [text]);
+
+export const Reload = () => html`<button class="quiet" onClick=${reload}>Reload</button>`;
 
 export const Section = ({ id, title, children }) => html`<section id=${id}><h2>${title}</h2>${children}</section>`;
 
 export const Problem = ({ id, error }) => error &&
   html`<p id=${id} class="problem" role="alert">${error.message}${error.hint && html`<br />Next: ${error.hint}`}</p>`;
 
-// Loaded shows a result of useLoad. Its child is a function of the data.
+// Loaded shows a result of useLoad. Its child is a function of the data, which is stale beside an error.
 export const Loaded = ({ of: { data, error }, children }) => html`
-  <${Problem} error=${error} />
+  <${Problem} error=${error && data ? { ...error, message: "This may be out of date. " + error.message } : error} />
   ${data ? children(data) : !error && html`<p class="none" aria-busy="true">Loading…</p>`}`;
 
 // Table has a row for each list of cells. A cell of the last column takes the remaining width.
-// In a narrow window, a row of more than two cells wraps, and each cell shows the name of its column.
+// If the columns do not fit, each row wraps, and each cell shows the name of its column.
 export function Table({ columns, rows, empty }) {
   if (!rows.length) return html`<p class="none">${empty}</p>`;
   const td = (cell, i) => html`<td data-column=${columns[i]}><div>${cell === "" ? null : cell}</div></td>`;
-  return html`<div class=${columns.length > 2 ? "table wraps" : "table"}><table>
+  return html`<${Fitted} wrapsIfNarrow=${columns.length > 2}><table>
     <thead><tr>${columns.map(name => html`<th scope="col">${name}</th>`)}</tr></thead>
     <tbody>${rows.map(cells => html`<tr>${cells.map(td)}</tr>`)}</tbody>
-  </table></div>`;
+  </table><//>`;
+}
+
+const narrowWindow = matchMedia("(max-width: 56rem)");
+
+/**
+ * Fitted has the class wraps while its table would be cut off. CSS cannot tell that.
+ * @param {{wrapsIfNarrow: boolean, children: object}} props
+ */
+function Fitted({ wrapsIfNarrow, children }) {
+  const ref = useRef();
+  useLayoutEffect(() => {
+    const box = ref.current;
+    const fit = () => {
+      box.style.minHeight = box.offsetHeight + "px"; // a shorter page would scroll during the measurement
+      box.classList.remove("wraps");
+      box.classList.toggle("wraps", wrapsIfNarrow && narrowWindow.matches || box.scrollWidth > box.clientWidth);
+      box.style.minHeight = "";
+    };
+    fit();
+    addEventListener("resize", fit);
+    return () => removeEventListener("resize", fit);
+  });
+  return html`<div class="table" ref=${ref}>${children}</div>`;
 }
 
 // Value shows a value as JSON, or why it cannot be decoded. A long one opens on a click.
@@ -72,7 +106,9 @@ export function Filters({ children }) {
   const navigate = e => {
     e.preventDefault();
     const fields = [...new FormData(e.currentTarget)].filter(([, value]) => value);
-    location.hash = location.hash.split("?")[0] + "?" + new URLSearchParams(fields);
+    const [path, query] = location.hash.split("?"), next = String(new URLSearchParams(fields));
+    if (next === String(new URLSearchParams(query))) reload(); // the same URL would load nothing
+    else location.hash = path + "?" + next;
   };
   return html`<form class="filters" onSubmit=${navigate} onChange=${e => e.target.matches("select") && navigate(e)}>
     ${children}<button class="quiet">Search</button>
@@ -86,30 +122,30 @@ export function NextPage({ query, after, children }) {
   return after && html`<p class="actions"><a rel="next" href=${location.hash.split("?")[0] + "?" + next}>${children}</a></p>`;
 }
 
-// Dialog is modal while it is rendered. It asks whether to carry out an action.
-export function Dialog({ id, title, action, isDisabled, isDangerous, onSubmit, onClose, children }) {
+/**
+ * Dialog is modal while it is rendered. Its button with the text action, if any, submits and closes it.
+ * While isLocked, it cannot be closed.
+ * The focus begins on no button, so that a second Enter cannot press one before the text was read.
+ */
+export function Dialog({ id, title, action, isDisabled, isDangerous, isLocked, onSubmit, onClose, children }) {
   const ref = useRef();
-  useLayoutEffect(() => ref.current.showModal(), []);
-  return html`<dialog id=${id} ref=${ref} aria-label=${title} onClose=${onClose}>
-    <form method="dialog" onSubmit=${onSubmit}>
+  useLayoutEffect(() => {
+    ref.current.showModal();
+    (ref.current.querySelector("[autofocus]") ?? ref.current).focus();
+  }, []);
+  const submit = e => {
+    e.preventDefault();
+    ref.current.close(); // first, so that onSubmit can open the next dialog
+    onSubmit(e);
+  };
+  return html`<dialog id=${id} ref=${ref} tabindex="-1" aria-label=${title} onClose=${isLocked ? () => ref.current?.showModal() : onClose}>
+    <form onSubmit=${submit}>
       <h2>${title}</h2>
       ${children}
       <p class="actions">
-        <button class=${isDangerous && "danger"} disabled=${isDisabled}>${action}</button>
-        <button type="button" class="quiet" onClick=${() => ref.current.close()}>Close</button>
+        ${action && html`<button class=${isDangerous && "danger"} disabled=${isDisabled}>${action}</button>`}
+        <button type="button" name="close" class="quiet" disabled=${isLocked} onClick=${() => ref.current.close()}>Close</button>
       </p>
     </form>
   </dialog>`;
-}
-
-// useAction returns { run, answer, error, isRunning } for requests that a button sends. run takes the
-// promise of one. Its outcome stays until the next.
-export function useAction(onDone) {
-  const [outcome, setOutcome] = useState({});
-  const run = async promise => {
-    setOutcome({ isRunning: true });
-    setOutcome(await promise.then(answer => ({ answer }), error => ({ error })));
-    onDone();
-  };
-  return { ...outcome, run };
 }

@@ -2,10 +2,13 @@
 //
 // A URL is #/SECTION/TYPE/KEY?QUERY. As a fragment it works under any prefix.
 
+import { Receipts } from "./actions.js";
 import { ActorPage, KeysPage, TypesPage } from "./actors.js";
-import { decode, get, setToken, useLoad } from "./api.js";
-import { ClusterPage, Health } from "./cluster.js";
-import { Dialog, html, Problem, Title, useLayoutEffect, useState } from "./components.js";
+import { decode, get, getToken, reload, setToken, useLoad } from "./api.js";
+import { Departure, Elsewhere, isDeparting } from "./change.js";
+import { ClusterPage, Health, splitProblem } from "./cluster.js";
+import { Dialog, html, Problem, Title, useState } from "./components.js";
+import { useHash } from "./history.js";
 import { TopicPage, TopicsPage } from "./topics.js";
 import { RunPage, RunsPage } from "./workflows.js";
 
@@ -29,65 +32,74 @@ function parseRoute(hash) {
   return { path, section, Page, type: decode(type), encodedKey, query: new URLSearchParams(query) };
 }
 
-function useRoute() {
-  const [hash, setHash] = useState(location.hash);
-  useLayoutEffect(() => addEventListener("hashchange", () => { setHash(location.hash); scrollTo(0, 0); }), []);
-  return parseRoute(hash);
-}
-
 function Console() {
-  const { path, section, Page, ...route } = useRoute();
-  const { data: overview, error, reload } = useLoad(get, "overview", last => last?.change ? 1000 : 2000);
-  const isDenied = error?.status === 401 || error?.status === 403;
-  const isShown = overview && !isDenied;
-  const needsAttention = isShown && !error && Page !== ClusterPage && overview.health.level !== "good";
+  const { path, section, Page, ...route } = parseRoute(useHash());
+  const { data: overview, error } = useLoad(get, "overview", last => last?.change ? 1000 : 2000);
+  const isCurrent = overview && !error;
+  const needsAttention = isCurrent && Page !== ClusterPage && overview.health.level !== "good";
   return html`
     <header>
       <svg class="mark" viewBox="0 0 32 24" role="img" aria-label="Chainmail">
         <circle cx="11" cy="12" r="8" /><circle cx="21" cy="12" r="8" />
       </svg>
       <nav>${sections.map(s => html`<a href="#/${s.name}" aria-current=${s === section && "page"}>${s.label}</a>`)}</nav>
-      <${Login} onLogin=${reload} />
+      <${Login} />
     </header>
-    ${needsAttention && html`<a href="#/cluster" class="status" data-level=${overview.health.level}>${overview.health.text}</a>`}
+    ${needsAttention && html`
+      <a href="#/cluster" class="status" data-level=${overview.health.level}>${splitProblem(overview.health.text)[0]}</a>`}
+    ${isCurrent && isDeparting(overview) && html`<div id="departure"><${Departure} overview=${overview} /></div>`}
+    <${Receipts} overview=${overview} />
     ${!overview && !error && html`<${Health} text="Connecting" />`}
-    ${error && html`
-      <${Health} level=${!isDenied && "bad"} text=${isDenied ? "A token is needed" : "This member does not answer"} />
-      <${Problem} id="problem" error=${problemOf(error, overview)} />`}
-    ${isShown && html`<main key=${path} class=${error && "stale"}>
-      <${Page} ...${route} overview=${overview} isStale=${Boolean(error)} reloadOverview=${reload} />
+    ${error && html`<${Outage} error=${error} overview=${overview} />`}
+    ${overview && html`<main key=${path} class=${error && "stale"}>
+      <${Page} ...${route} overview=${overview} isStale=${Boolean(error)} />
       <${Footer} ...${overview} />
     </main>`}`;
 }
 
-function problemOf(error, overview) {
-  if (!error.status) return { message: otherConsoles(overview) };
-  return error.status === 401 ? { message: error.message, hint: "enter one with the button Token" } : error;
+/**
+ * Outage tells why there is no current overview.
+ * @param {{error: import("./api.js").Failure, overview?: object}} props overview is the last one, if any
+ */
+function Outage({ error, overview }) {
+  if (error.status === 401) {
+    // A word processor or a chat changes quotes, and adds characters that cannot be seen.
+    const odd = getToken().match(/[^ -~]/u)?.[0].codePointAt().toString(16).toUpperCase().padStart(4, "0");
+    const hint = odd ? `the token has the character U+${odd}, so copy it again, as plain text` : "enter one with the button Token";
+    return html`<${Health} text=${getToken() ? "The token is not valid" : "A token is needed"} />
+      <${Problem} id="problem" error=${{ message: error.message, hint }} />`;
+  }
+  if (!error.isUnreachable) {
+    return html`<${Health} level=${error.status !== 403 && "bad"} text=${error.status === 403 ? "You may not see this" : "There is no overview"} />
+      <${Problem} id="problem" error=${error} />`;
+  }
+  const hasLeft = overview && isDeparting(overview);
+  return html`
+    <${Health} level=${hasLeft ? "warning" : "bad"}
+      text=${hasLeft ? `Member ${overview.status.member} was leaving, and has stopped` : "This member does not answer"} />
+    <p id="problem" class=${hasLeft ? "notice" : "problem"} role="alert">
+      <span>${!hasLeft && `${error.message} The page keeps trying. `}
+      ${overview && html`What you see is out of date. <${Elsewhere} overview=${overview} />`}</span>
+    </p>`;
 }
 
-function otherConsoles(overview) {
-  const others = (overview?.members ?? []).filter(m => m.http && !m.down && m.id !== overview.status.member);
-  const urls = others.slice(0, 3).map(m => `${location.protocol}//${m.http}/ui/`);
-  return urls.length ? "The same page is at " + urls.join(" and ") : "Is it running?";
-}
-
-function Login({ onLogin }) {
+function Login() {
   const [isOpen, setOpen] = useState(false);
   const submit = e => {
     setToken(e.target.token.value.trim());
-    onLogin();
+    reload();
   };
   return html`
     <button id="access" class="quiet" onClick=${() => setOpen(true)}>Token</button>
     ${isOpen && html`<${Dialog} id="login" title="Token" action="Use" onSubmit=${submit} onClose=${() => setOpen(false)}>
-      <p>It stays in this tab until you close it. With the right <em>read</em>, it can change nothing.</p>
-      <label>Token <input name="token" type="password" autocomplete="off" /></label>
+      <p>It stays in this tab until you close it. The console offers only what it allows.</p>
+      <label>Token <input name="token" type="password" autocomplete="off" autofocus /></label>
     <//>`}`;
 }
 
 const Footer = ({ status, right }) => html`<footer>
   Member ${status.member}, placement ${status.version}, leader ${status.leader || "unknown"},
-  ${` program ${status.program_version || "unknown"}. You may ${right}.`}
+  ${` program ${status.program_version || "unknown"}. You have the right ${right}.`}
 </footer>`;
 
 preact.render(html`<${Console} />`, document.body);

@@ -1,7 +1,7 @@
 // The pages about topics: their list, and one topic.
 
 import { encodeKey, get, getEvents, showKey, useLoad } from "./api.js";
-import { html, KeyLink, Loaded, pageURL, Section, Table, Time, Title, Value } from "./components.js";
+import { html, KeyLink, Loaded, pageURL, Reload, Section, Table, Time, Title, Value } from "./components.js";
 import { bytes, count, sum } from "./format.js";
 
 const refreshMs = 3000;
@@ -57,7 +57,7 @@ export function TopicPage({ overview, type }) {
       <//>
     </div>`}<//>
     <section id="events">
-      <div class="title"><h2>Latest events</h2><button class="quiet" onClick=${events.reload}>Reload</button></div>
+      <div class="title"><h2>Latest events</h2><${Reload} /></div>
       <${Loaded} of=${events}>${all => html`
         <${Table} columns=${["Time", "Offset", "Key", "Value"]} rows=${all.map(eventRow)} empty="There are none." />`}
       <//>

@@ -1,9 +1,10 @@
 // The pages about workflows: the list of runs, and one run.
 
-import { CallForm } from "./actors.js";
-import { encodeKey, get, getExact, keyPath, post, showKey, useLoad } from "./api.js";
+import { defineAction, Verdict } from "./actions.js";
+import { Answer, MessageForm } from "./actors.js";
+import { encodeKey, get, getExact, keyPath, post, showKey, useAllowed, useLoad } from "./api.js";
 import {
-  Dialog, Filters, html, KeyLink, Loaded, NextPage, Problem, Section, Table, Time, Title, useAction, useState, Value,
+  Dialog, Filters, html, KeyLink, Loaded, NextPage, Problem, Reload, Section, Table, Time, Title, useState, Value,
 } from "./components.js";
 import { elapsed, truncate } from "./format.js";
 
@@ -20,7 +21,7 @@ const Status = ({ of }) => html`<span class="status" data-level=${levels[of]}>${
 
 const Choice = ({ name, values, query }) => html`<select name=${name} aria-label=${name} value=${query.get(name) ?? ""}>
   <option value="">Any ${name}</option>
-  ${values.map(value => html`<option>${value}</option>`)}
+  ${values.map(value => html`<option value=${value}>${value}</option>`)}
 </select>`;
 
 async function getRuns(queryText) {
@@ -44,7 +45,7 @@ export function RunsPage({ overview, query }) {
     html`<${Status} of=${run.status} />`,
     html`<${Time} at=${run.started} />`,
     run.started && run.ended && elapsed(run.started, run.ended),
-    truncate((run.error ?? run.waits_for?.join("; ") ?? "").split("\n")[0]),
+    html`<${Why} run=${run} />`,
   ];
   return html`
     <${Title} text="Workflows" />
@@ -59,7 +60,7 @@ export function RunsPage({ overview, query }) {
       <//>
       <div class="title">
         <h2>Runs</h2>
-        <button class="quiet" onClick=${page.reload}>Reload</button>
+        <${Reload} />
       </div>
       <${Loaded} of=${page}>${({ runs, next }) => html`
         <${Table} columns=${["ID", "Workflow", "Status", "Started", "Took", "Why"]} rows=${runs.map(row)}
@@ -69,23 +70,29 @@ export function RunsPage({ overview, query }) {
     </section>`;
 }
 
+/** Why tells what holds a run up, or why it has ended. While it compensates, its error is only the cause of that. */
+function Why({ run }) {
+  const waits = run.waits_for?.join("; ");
+  const [first, second] = (run.status === "paused" ? [run.error, waits] : [waits, run.error])
+    .filter(Boolean).map(text => truncate(text.split("\n")[0]));
+  return first && html`${first}<small>${second}</small>`;
+}
+
 export function RunPage({ overview, type, encodedKey }) {
   const pathOf = method => "actors/" + keyPath(type, encodedKey, method);
   const history = useLoad(getExact, pathOf("describe"), run => run?.ended ? 0 : 2000);
-  const action = useAction(history.reload);
-  const mayWrite = overview.right !== "read";
+  const allowed = useAllowed(type, encodedKey);
+  /** @type {Target} */
+  const target = { name: `${type}/${showKey(encodedKey)}`, pathOf, method: name => allowed.data?.methods.find(m => m.method === name) };
   const parents = [["Workflows", "#/workflows"], [type, "#/workflows?" + new URLSearchParams({ workflow: type })]];
   return html`
     <${Title} text=${showKey(encodedKey)} parents=${parents} />
-    <${Problem} error=${action.error} />
     <${Loaded} of=${history}>${run => html`
       <section id="run">
         <${Summary} run=${run} />
-        ${mayWrite && !run.ended && run.status !== "compensating" && html`
-          <${Controls} status=${run.status} send=${method => action.run(post(pathOf(method)))} />`}
+        <${Loaded} of=${allowed}>${() => html`<${Controls} run=${run} target=${target} />`}<//>
       </section>
-      ${mayWrite && awaitedSignals(run).length > 0 && html`
-        <${Signals} type=${type} encodedKey=${encodedKey} awaited=${awaitedSignals(run)} onDone=${history.reload} />`}
+      <${Signals} run=${run} target=${target} />
       <${Section} id="steps" title="Steps and children">
         <ol class="timeline">${run.steps.map(step => html`<${Step} overview=${overview} run=${run} step=${step} />`)}</ol>
         ${!run.steps.length && html`<p class="none">The run has taken no step.</p>`}
@@ -99,6 +106,7 @@ function Summary({ run }) {
     ["Status", html`<${Status} of=${run.status} />`],
     ["Error", run.error && html`<span class="wrong">${run.error}</span>`],
     ["Waits", run.waits_for?.join("\n")],
+    ["Pivot", !run.ended && run.pivot && `The step ${run.pivot} has begun, so the run cannot be canceled.`],
     ["Started", run.started && html`<${Time} at=${run.started} />`],
     [run.ended ? "Took" : "Age", run.started && elapsed(run.started, run.ended ?? run.now)],
     ["Deadline", !run.ended && run.deadline && html`<${Time} at=${run.deadline} />`],
@@ -109,15 +117,38 @@ function Summary({ run }) {
   return html`<dl>${facts.map(([name, content]) => content && html`<dt>${name}</dt><dd>${content}</dd>`)}</dl>`;
 }
 
-function Controls({ status, send }) {
+/**
+ * @typedef {object} Target The run that a page is about.
+ * @property {string} name
+ * @property {(method: string) => string} pathOf
+ * @property {(name: string) => import("./api.js").Method | undefined} method returns one that the viewer may call
+ */
+
+const resume = defineAction("resume", ({ answer: run }) => run.ended
+  ? html`<${Verdict} level="notice">The run has ended. Its status is ${run.status}<//>`
+  : html`<${Verdict}>The run is resumed<//><p>It pauses again if the cause remains.</p>`);
+
+// The run may have moved on since the page has offered to cancel it.
+const cancel = defineAction("cancel", ({ answer: run }) => {
+  if (run.ended && run.status !== "canceled") return html`<${Verdict} level="warning">Too late: the run's status is ${run.status}<//>`;
+  if (run.pivot) return html`<${Verdict} level="warning">Too late: the step ${run.pivot} has begun, and cannot be undone<//>`;
+  return html`<${Verdict}>${run.ended ? "The run is canceled" : "The run is told to stop"}<//>
+    ${!run.ended && html`<p>Its page shows how it ends. It may still succeed, if its last step does.</p>`}`;
+});
+
+/** @param {{run: object, target: Target}} props */
+function Controls({ run, target: { name, pathOf, method } }) {
   const [isAsking, setAsking] = useState(false);
-  return html`
+  const isCompensating = run.status === "compensating" || run.steps.some(step => step.compensation && step.started);
+  const mayResume = method("resume") && run.status === "paused";
+  const mayCancel = method("cancel") && !run.ended && !run.pivot && !isCompensating;
+  return (mayResume || mayCancel) && html`
     <p class="actions">
-      ${status === "paused" && html`<button id="resume" onClick=${() => send("resume")}>Resume</button>`}
-      <button id="cancel" class="quiet" onClick=${() => setAsking(true)}>Cancel the run</button>
+      ${mayResume && html`<button id="resume" onClick=${() => resume({ title: "Resume " + name, path: pathOf("resume") })}>Resume</button>`}
+      ${mayCancel && html`<button id="cancel" class="quiet" onClick=${() => setAsking(true)}>Cancel the run</button>`}
     </p>
-    ${isAsking && html`<${Dialog} id="sure" title="Cancel the run?" action="Cancel the run" isDangerous
-      onSubmit=${() => send("cancel")} onClose=${() => setAsking(false)}>
+    ${mayCancel && isAsking && html`<${Dialog} id="sure" title="Cancel the run?" action="Cancel the run" isDangerous
+      onSubmit=${() => cancel({ title: "Cancel " + name, path: pathOf("cancel") })} onClose=${() => setAsking(false)}>
       <p>Its children are canceled, and its steps are compensated.</p>
     <//>`}`;
 }
@@ -130,18 +161,30 @@ function awaitedSignals(run) {
   return all.filter((signal, i) => all.findIndex(other => other.name === signal.name) === i);
 }
 
-function Signals({ type, awaited, ...rest }) {
-  const methods = useLoad(get, "types");
-  const form = (all, name) => {
-    const method = all.find(m => m.type === type && m.method === "signal:" + name);
-    if (!method) return html`<p class="none">The signal ${name} is private, or this member's program lacks it.</p>`;
-    return html`<${CallForm} method=${method} action="Send ${name}" answerName="Receipt" ...${rest} />`;
-  };
+const signal = defineAction("signal", ({ action, answer: receipt }) => {
+  // The method is a long poll, which answers null if it times out.
+  const { data, error } = useLoad(path => post(path, JSON.stringify(receipt)), action.answerPath, delivery => delivery === null && 100);
+  if (!data) {
+    const isPending = !error || error.isTransient;
+    return html`<${Verdict} level=${isPending ? "busy" : "warning"}>The run has stored the signal<//>
+      ${isPending && html`<p>Waiting until it takes or answers it. You need not wait.</p>`}<${Problem} error=${error} />`;
+  }
+  const isUpdate = JSON.stringify(data.answer) !== "{}"; // the answer of a plain signal is actor.None
+  return isUpdate ? html`<${Verdict}>The run has answered<//><${Answer} value=${data.answer} />`
+    : html`<${Verdict}>The run has taken the signal<//>`;
+});
+
+/** @param {{run: object, target: Target}} props */
+function Signals({ run, target: { name: runName, pathOf, method } }) {
+  const offered = awaitedSignals(run).filter(({ name }) => method("signal:" + name));
+  const send = (name, body) =>
+    signal({ title: `Send ${name} to ${runName}`, path: pathOf("signal:" + name), body, answerPath: pathOf("answer:" + name) });
   // The key empties the form when the next step waits for the same signal.
-  const item = (all, { name, step }) => html`<li key=${name + " " + step}><h3>${name}</h3>${form(all, name)}</li>`;
-  return html`<${Section} id="signals" title="Send a signal">
-    <${Loaded} of=${methods}>${all => html`<ul>${awaited.map(signal => item(all, signal))}</ul>`}<//>
-  <//>`;
+  const item = ({ name, step }) => html`<li key=${name + " " + step}>
+    <h3>${name}</h3>
+    <${MessageForm} takes=${method("signal:" + name).takes} action="Send ${name}" onSubmit=${body => send(name, body)} />
+  </li>`;
+  return offered.length > 0 && html`<${Section} id="signals" title="Send a signal"><ul>${offered.map(item)}</ul><//>`;
 }
 
 // Step draws a step as a bar, on a track that spans the run.
