@@ -17,7 +17,7 @@
 // commit, applied is also written to a high-water file on the member's disk, one for each incarnation.
 // A schema with a lower number is refused. The refusal sets session to the negative of the required
 // number, so that it holds without the file too. Nothing else records the damage: a server that has all
-// writes always opens. The file is synced every second, so it may be that far behind after a power failure.
+// writes always opens.
 //
 // While the server is slow, full or unreachable, a call tries again for as long as Config.RetryTimeout.
 // Nothing that depends on it is answered meanwhile. Then the call fails, and the member stops.

@@ -9,19 +9,14 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"time"
+	"syscall"
 
 	"chainmail/engine/store"
 	"chainmail/internal/disk"
 )
 
-const (
-	// markBytes is the size of a high-water file: the number of a transaction (8), and its CRC-32 (4).
-	markBytes = 12
-	// markSyncInterval is how far a high-water file may be behind after a power failure. A sync in each
-	// write would add the latency of a second disk to it.
-	markSyncInterval = time.Second
-)
+// markBytes is the size of a high-water file: the number of a transaction (8), and its CRC-32 (4).
+const markBytes = 12
 
 // wentBackError means that a schema lacks transactions that its member has acknowledged.
 type wentBackError struct{ applied, acknowledged int64 }
@@ -36,11 +31,9 @@ func (*wentBackError) Unwrap() error { return store.ErrDamaged }
 // highWater keeps the number of the latest transaction in a file, where the database cannot take it
 // back. It records nothing before open.
 type highWater struct {
-	mu      sync.Mutex
-	file    *os.File
-	link    disk.Link
-	isDirty bool  // file has changed since the last sync began
-	syncErr error // of a sync that has failed
+	mu   sync.Mutex
+	file *os.File // with O_DSYNC: its size never changes, so a write needs no commit of metadata
+	link disk.Link
 }
 
 // open opens or creates the file of an incarnation in dir, and returns its number. The files of
@@ -60,7 +53,7 @@ func (h *highWater) open(dir string, incarnation uint64) (latest int64, err erro
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.file, err = os.OpenFile(path, os.O_WRONLY, 0)
+	h.file, err = os.OpenFile(path, os.O_WRONLY|syscall.O_DSYNC, 0)
 	if err != nil {
 		return 0, err
 	}
@@ -73,42 +66,26 @@ func encodeMark(number int64) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
 }
 
-// raise records the number of a committed transaction. From then on, it outlives the process.
+// raise records the number of a committed transaction. It waits for the disk, because the power failure
+// that makes a standby take over may hit this machine too.
 func (h *highWater) raise(number int64) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.file == nil {
 		return nil
 	}
-	h.isDirty = true
 	_, err := h.file.WriteAt(encodeMark(number), 0)
-	return errors.Join(err, h.syncErr, h.link.Check())
+	return errors.Join(err, h.link.Check())
 }
 
-// sync makes the file durable if it has changed. The next raise returns its error.
-func (h *highWater) sync() {
-	h.mu.Lock()
-	isDirty := h.isDirty
-	h.isDirty = false
-	h.mu.Unlock()
-	if !isDirty {
-		return
-	}
-	if err := h.file.Sync(); err != nil {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.syncErr = err
-	}
-}
-
-// close syncs and closes the file. No sync may be running. It may be called more than once.
+// close closes the file. It may be called more than once.
 func (h *highWater) close() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.file == nil {
 		return nil
 	}
-	err := errors.Join(h.file.Sync(), h.file.Close())
+	err := h.file.Close()
 	h.file = nil
 	return err
 }

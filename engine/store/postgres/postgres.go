@@ -32,11 +32,7 @@ type Config struct {
 }
 
 // Backend stores the records of one member in a PostgreSQL schema, as a store.Backend. It connects
-// when it needs to, and again after an error. It runs these goroutines:
-//
-//	goroutine                   started by  ended and waited for by
-//	keeps the lock's session    Open        Close
-//	syncs the high-water mark   Resume      Close
+// when it needs to, and again after an error. Open starts one goroutine, which keeps the lock. Close ends it.
 type Backend struct {
 	cfg  Config
 	log  hclog.Logger
@@ -100,17 +96,12 @@ func Open(ctx context.Context, cfg Config) (*Backend, error) {
 		s.Close()
 		return nil, s.Explain("open", err)
 	}
-	s.every(cfg.Attempt/2, s.keepLock)
-	return s, nil
-}
-
-// every calls f at an interval, on a new goroutine, until Close.
-func (s *Backend) every(interval time.Duration, f func()) {
 	s.wg.Go(func() {
-		for syncx.Sleep(s.ctx, interval) {
-			f()
+		for syncx.Sleep(s.ctx, cfg.Attempt/2) {
+			s.keepLock()
 		}
 	})
+	return s, nil
 }
 
 // create creates the schema with its tables, if there is none.
@@ -188,7 +179,6 @@ func (s *Backend) Resume(ctx context.Context, incarnation uint64) error {
 		}
 		return &wentBackError{applied: applied, acknowledged: acknowledged}
 	}
-	s.every(markSyncInterval, s.mark.sync)
 	return nil
 }
 
