@@ -132,12 +132,12 @@ func TestMayStopOutlastsFailuresThatMayPass(t *testing.T) {
 	t.Setenv("CLUSTER_TOKEN_FILE", file)
 	inScene(t, 3, func(t *testing.T, s *scene) {
 		member := guardedMember{onlyMember{s.Node(0)}, "new", make(chan int, 2)}
-		expect := func(flags string, wantCode int, wantSeconds time.Duration) {
+		expect := func(flags string, wantCode int, wantSeconds int) {
 			t.Helper()
 			var out strings.Builder
 			began := time.Now()
 			code := cliOver(member, &out, &out).run(t.Context(), strings.Fields("may-stop --http-addr inside://localhost "+flags))
-			if seconds := time.Since(began) / time.Second; code != wantCode || seconds != wantSeconds {
+			if seconds := int(time.Since(began).Seconds()); code != wantCode || seconds != wantSeconds {
 				t.Errorf("%q: got exit code %d after %d s, want %d after %d s\n%s", flags, code, seconds, wantCode, wantSeconds, &out)
 			}
 		}
