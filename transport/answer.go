@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"chainmail/internal/budget"
@@ -59,6 +60,7 @@ type controlServer struct {
 	admit      func([]byte) error // takes a client slot once a request authenticates; nil if not needed
 	code       func(error) uint16 // maps an error to its wire code
 	ackAt      time.Time          // when ackingClientConn sends a pong; zero between large requests
+	arriving   atomic.Int64       // what the large request that is being read adds to bytes; changed with mu held
 	// writeLock is a channel of capacity 1. It is not a sync.Mutex because a write may
 	// block, and time does not advance in a synctest bubble while a goroutine waits for a mutex.
 	writeLock  chan struct{}
@@ -397,7 +399,8 @@ func (s *controlServer) sendReady() {
 // sendAnswers sends encoded answers, and then releases their bytes in s.unsent.
 func (s *controlServer) sendAnswers(frames []byte, reserved int) {
 	if reserved > 0 && !s.isMember() {
-		defer s.closeIfStalled(&s.t.cfg.Budget.ClientAnswers, reserved).Stop()
+		stop := s.closeIfStalled(&s.t.cfg.Budget.ClientAnswers, func() int { return reserved })
+		defer stop()
 	}
 	s.send(frames)
 	s.mu.Lock()

@@ -3,6 +3,7 @@ package transport
 import (
 	"fmt"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"chainmail/internal/budget"
@@ -24,11 +25,11 @@ func (s *controlServer) chargeRequest(id uint64, size int) error {
 	return nil
 }
 
-// admitLarge charges a client's large request to the byte budget while it is read. Otherwise clients
-// that never finish their frames could exhaust the member's memory.
-func (s *controlServer) admitLarge(f frame, size int) (release func(), err error) {
+// admitLarge begins to charge a client's large request to the byte budget while it is read. Otherwise
+// clients that never finish their frames could exhaust the member's memory.
+func (s *controlServer) admitLarge(f frame) (release func(), err error) {
 	if f.typ != request {
-		return nil, fmt.Errorf("frame of type %d with %d bytes: %w", f.typ, size, ErrFrame)
+		return nil, fmt.Errorf("frame of type %d with more than %d bytes: %w", f.typ, readStep, ErrFrame)
 	}
 	if s.checkLarge != nil {
 		if err := s.checkLarge(f); err != nil {
@@ -36,19 +37,30 @@ func (s *controlServer) admitLarge(f frame, size int) (release func(), err error
 		}
 	}
 	s.ackAt = time.Now().Add(clientPingInterval)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	size += requestOverhead
-	if err := s.chargeRequest(f.correlation, size); err != nil {
+	if err := s.growLarge(f, len(f.payload)); err != nil {
 		return nil, err
 	}
-	stall := s.closeIfStalled(&s.t.cfg.Budget.ClientRequests, size)
+	stop := s.closeIfStalled(&s.t.cfg.Budget.ClientRequests, func() int { return int(s.arriving.Load()) })
 	return func() {
-		stall.Stop()
+		stop()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.bytes.Release(size)
+		s.bytes.Release(int(s.arriving.Swap(0)))
 	}, nil
+}
+
+// growLarge replaces the charge of the large request that is being read. Its announced size does not
+// count, or a client could fill the budget without sending anything.
+func (s *controlServer) growLarge(f frame, size int) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.bytes.Release(int(s.arriving.Swap(0)))
+	size += requestOverhead
+	if err := s.chargeRequest(f.correlation, size); err != nil {
+		return err
+	}
+	s.arriving.Store(int64(size))
+	return nil
 }
 
 // ackingClientConn sends a pong in each clientPingInterval while a large request arrives. On a slow
@@ -90,12 +102,30 @@ const smallBytes = 1 << 10
 // the budget of all clients is in use. Otherwise a few slow clients could keep all of it.
 const stallTimeout = 2 * time.Second
 
-// closeIfStalled closes the connection after stallTimeout, unless the timer is stopped or the shared
-// budget has room then. reserved is the part of that budget that the transfer holds.
-func (s *controlServer) closeIfStalled(shared *budget.Account, reserved int) *time.Timer {
-	return time.AfterFunc(stallTimeout, func() {
-		if shared.Used() > max(shared.Limit()/2, reserved) {
-			s.raw.Close()
-		}
-	})
+// closeIfStalled closes the connection if the shared budget is short after a multiple of stallTimeout,
+// until stop is called. reserved returns the part of that budget that the transfer holds. A transfer
+// that is alone may fill the budget, until somebody is refused.
+func (s *controlServer) closeIfStalled(shared *budget.Account, reserved func() int) (stop func()) {
+	var isStopped atomic.Bool
+	var timer atomic.Pointer[time.Timer]
+	var wait func()
+	wait = func() {
+		refusals := shared.Refusals()
+		timer.Store(time.AfterFunc(stallTimeout, func() {
+			used, held := shared.Used(), reserved()
+			isWanted := used > held || shared.Refusals() > refusals
+			switch {
+			case isStopped.Load():
+			case held > 0 && used > shared.Limit()/2 && isWanted:
+				s.raw.Close()
+			default:
+				wait()
+			}
+		}))
+	}
+	wait()
+	return func() {
+		isStopped.Store(true)
+		timer.Load().Stop()
+	}
 }

@@ -557,6 +557,43 @@ func TestUnfinishedRequestsAreLimited(t *testing.T) {
 	})
 }
 
+// A client that stalls in a request of the size of the whole budget keeps nobody out: not at all if it has
+// only announced that size, and until the next check if it has sent it.
+func TestStalledRequestKeepsNobodyOut(t *testing.T) {
+	const size = 1 << 20
+	testenv.VirtualTime(t, func(t *testing.T) {
+		n := inMemory(t)
+		b := n.start("b", &recorder{}, welcomes, func(_ *member, c *Config) { c.Budget = clientBudget(size) })
+		x := n.visitor("x", nil)
+		x.cfg.Dial = n.dial
+		conn, raw, _, err := x.dial(t.Context(), b.addr, ClassClient, "b")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer x.conns.remove(raw)
+		go io.Copy(io.Discard, conn) // pongs
+		ask := func() error {
+			synctest.Wait()
+			_, _, err := x.Request(t.Context(), b.addr, 1, make([]byte, size/4))
+			return err
+		}
+		whole := appendFrame(nil, frame{kind: 1, typ: request, payload: make([]byte, size)})
+		conn.Write(whole[:2*readStep])
+		if err := ask(); err != nil {
+			t.Errorf("beside an announced request: %v", err)
+		}
+		conn.Write(whole[2*readStep : len(whole)-1])
+		time.Sleep(3*stallTimeout + time.Millisecond)
+		if err := ask(); !errors.Is(err, &RemoteError{Code: ClientBusy}) {
+			t.Errorf("beside a request that has filled the budget: got %v, want ClientBusy", err)
+		}
+		time.Sleep(stallTimeout)
+		if err := ask(); err != nil {
+			t.Errorf("after the next check: %v", err)
+		}
+	})
+}
+
 // A caller that has given up must not be told to send less.
 func TestLateIsNotBusy(t *testing.T) {
 	n := loopback(t)

@@ -118,8 +118,8 @@
 // response is a code (2 bytes) and a text of at most 16 KiB. A correlation ID may not be reused
 // while its request is in progress. A listener serves at most 256 concurrent requests per
 // connection and refuses more. On a client's connection, the limits are 1024 requests, a further
-// 4096 watch requests, and the bytes of [Config.Budget]. A large request counts in full once its first
-// 16 KiB have arrived. Bytes marked as zero must be zero, and nothing may follow a payload. A frame that
+// 4096 watch requests, and the bytes of [Config.Budget]. A large request counts as its bytes
+// arrive. Bytes marked as zero must be zero, and nothing may follow a payload. A frame that
 // violates these rules closes its connection.
 //
 // Each connection of a lane has a writer goroutine. Frames that are queued during one write are

@@ -98,9 +98,11 @@ type frameReader struct {
 
 // largeFrameGate decides whether a frame larger than readStep may take memory.
 type largeFrameGate interface {
-	// admitLarge gets a frame with the first chunk of its payload, and the size of the whole payload.
-	// Unless it fails, release is called when the reading of that frame has ended.
-	admitLarge(f frame, size int) (release func(), err error)
+	// admitLarge gets a frame with the first chunk of its payload. Unless it fails, release is called when
+	// the reading of that frame has ended.
+	admitLarge(f frame) (release func(), err error)
+	// growLarge is called before the buffer of that frame grows to size bytes.
+	growLarge(f frame, size int) error
 }
 
 // newFrameReader returns a reader for frames of up to limit bytes. Connections for small frames
@@ -173,7 +175,13 @@ func (fr *frameReader) next() (frame, error) {
 		if cap(buf) < old+step {
 			// Double it. With the smaller steps of append, copying took a third of the processor time
 			// of large writes.
-			buf = slices.Grow(buf, min(n-old, max(step, old)))
+			more := min(n-old, max(step, old))
+			if old > 0 && fr.large != nil {
+				if err := fr.large.growLarge(f, old+more); err != nil {
+					return f, cmp.Or(fr.skip(frameSum(h, buf), n-old), err)
+				}
+			}
+			buf = slices.Grow(buf, more)
 		}
 		buf = buf[:old+step]
 		if err := fr.fill(buf[old:]); err != nil {
@@ -181,10 +189,11 @@ func (fr *frameReader) next() (frame, error) {
 		}
 		beginsLargeFrame := old == 0 && n > readStep
 		if beginsLargeFrame && fr.large != nil {
-			f.payload = buf
-			release, err := fr.large.admitLarge(f, n)
+			first := f
+			first.payload = buf
+			release, err := fr.large.admitLarge(first)
 			if errors.Is(err, ErrBusy) {
-				return f, cmp.Or(fr.skip(f, n), err)
+				return f, cmp.Or(fr.skip(frameSum(h, buf), n-len(buf)), err)
 			}
 			if err != nil {
 				return frame{}, err
@@ -208,12 +217,12 @@ func (fr *frameReader) next() (frame, error) {
 	return f, nil
 }
 
-// skip reads and discards the rest of a payload of size bytes, of which f has the first chunk. It
+// skip reads and discards the last bytes of a payload. sum is the checksum of the frame up to them. It
 // verifies the checksum, because a refusal with a corrupt correlation ID would reach another request.
-func (fr *frameReader) skip(f frame, size int) error {
-	sum := frameSum(fr.head[:], f.payload)
-	for left := size - len(f.payload); left > 0; left -= len(f.payload) {
-		chunk := f.payload[:min(left, len(f.payload))]
+func (fr *frameReader) skip(sum uint32, bytes int) error {
+	buf := make([]byte, readStep)
+	for left := bytes; left > 0; left -= len(buf) {
+		chunk := buf[:min(left, len(buf))]
 		if err := fr.fill(chunk); err != nil {
 			return noEOF(err)
 		}
