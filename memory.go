@@ -54,8 +54,8 @@ func shares(b *budget.Budget, l Limits) (fixed, borrowing []share) {
 		{"changes", &b.Changes, 2, 32 << 20},
 		{"loads", &b.Loads, 2, 64 << 20},
 		// Strangers can fill these two.
-		{"http_headers", &b.HTTPHeaders, 1, 64 << 20},
-		{"application_requests", &b.ApplicationRequests, 1, budget.MaxApplicationRequests},
+		{"http_headers", &b.HTTPHeaders.Account, 1, 64 << 20},
+		{"application_requests", &b.ApplicationRequests.Account, 1, budget.MaxApplicationRequests},
 	}
 	borrowing = []share{
 		{"replication", &b.Replication, 2, 256 << 20},
@@ -67,7 +67,7 @@ func shares(b *budget.Budget, l Limits) (fixed, borrowing []share) {
 		{"outcomes", &b.Outcomes, 1, l.QueuedBytes/4 + 1},
 		{"client_requests", &b.ClientRequests, 1, 2 * l.ClientBytes}, // one connection gets half of an account
 		{"client_answers", &b.ClientAnswers, 1, 2 * l.ClientBytes},
-		{"http_requests", &b.HTTPRequests, 1, l.QueuedBytes},
+		{"http_requests", &b.HTTPRequests.Account, 1, l.QueuedBytes},
 		{"http_answers", &b.HTTPAnswers.Account, 1, budget.MaxHTTPAnswers},
 		{"http_watchers", &b.HTTPWatchers, 1, l.QueuedBytes},
 	}
@@ -85,6 +85,8 @@ func spareMemory(limit int64) int {
 // setBudget gives the accounts of b their limits. memory is the limit of the process in bytes, or 0 for none.
 // It returns the size of the pool.
 func setBudget(b *budget.Budget, l Limits, memory int64) (poolBytes int) {
+	b.MaxMessage.Store(int64(l.State))
+	b.Memory.Store(memory)
 	spare := spareMemory(memory)
 	fixed, borrowing := shares(b, l)
 	for _, s := range slices.Concat(fixed, borrowing) {

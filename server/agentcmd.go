@@ -36,6 +36,7 @@ func agentCmd(c *cli) *cobra.Command {
 			Config: cfg, File: file,
 			Program: agent.Program{
 				Version: cmp.Or(p.Version, "chainmail-"+Version), Configure: p.Configure, Setup: p.Setup, OnReady: p.OnReady,
+				ConfigureHTTP: p.ConfigureHTTP,
 			},
 			Log: hclog.NewInterceptLogger(&hclog.LoggerOptions{
 				Name: c.name, Level: cfg.LogLevel, JSONFormat: cfg.LogJSON, Output: c.stderr,

@@ -72,8 +72,8 @@ func usage(format string, args ...any) error { return fail(exitUsage, "", format
 func Main(types ...actor.Registered) { os.Exit(Run(Program{Types: types})) }
 
 // Program is what an application adds to the server and command-line tool: its actor types,
-// startup hooks and subcommands. The functions may be nil. Configure, Setup and OnReady are called
-// only by the subcommand "agent".
+// startup hooks and subcommands. The functions may be nil. They are called only by the subcommand
+// "agent".
 type Program struct {
 	// Version is the application's version, which the subcommands version, status and upgrade
 	// status show. If it is empty, members report that of Chainmail, as in "chainmail-0.1.0".
@@ -90,8 +90,14 @@ type Program struct {
 	//
 	// The routes are served only if the setting public_addr or the flag --public-addr gives them an
 	// address. It has plain HTTP, no permission checks, and neither the HTTP API nor the console. The
-	// context of a request that accepts text/event-stream ends with ctx. Other requests may finish.
+	// context of a request ends with ctx if it accepts or gets text/event-stream, or if its connection is
+	// hijacked. Other requests have 6 s to finish.
 	Setup func(ctx context.Context, node *chainmail.Node, mux *http.ServeMux) error
+	// ConfigureHTTP may adjust the server of the application's routes, after Setup and before it serves. It
+	// can change timeouts, Protocols and hooks, or wrap Handler in middleware. WriteTimeout does not
+	// apply to a response once it is flushed. The limits on connections still hold. If it sets Addr or
+	// TLSConfig, the program ends with an error.
+	ConfigureHTTP func(*http.Server)
 	// OnReady is called at each start, once the member is ready. Use it for calls that set the
 	// application up, such as subscriptions and cron schedules. Every member calls it, so it must be safe
 	// to repeat. After an error, which is logged, it is called again a second later. The member serves

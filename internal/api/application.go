@@ -16,7 +16,7 @@ import (
 	"chainmail/workflow"
 )
 
-// maxApplicationBodyBytes limits the body of a request to an application's own route.
+// maxApplicationBodyBytes limits the body of a request to an application's own route, unless it is a message.
 const maxApplicationBodyBytes = 1 << 20
 
 type budgetKey struct{}
@@ -35,23 +35,37 @@ func BudgetOf(h calls.Holder) *budget.Budget {
 }
 
 // ServeJSON serves a request to an application's own JSON route, for package httpapi. It decodes
-// the body, calls f, and replies with the result or the error. It takes the memory from b, or else
-// from the member that serves r, or else from budget.Process.
-func ServeJSON[Req, Resp any](
-	b *budget.Budget, w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error),
+// the body, calls f, and replies with the result or the error. It takes the memory from the member
+// that serves r, or else from budget.Process.
+func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error)) {
+	serveJSON(servingBudget(r), maxApplicationBodyBytes, w, r, f)
+}
+
+// ServeMessage is like ServeJSON for a body that is a message for an actor of h, and so may be larger.
+// If h is a member, it takes the memory from that.
+func ServeMessage[Req, Resp any](
+	h calls.Holder, w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error),
 ) {
-	serving, _ := r.Context().Value(budgetKey{}).(*budget.Budget)
-	b = cmp.Or(b, serving, &budget.Process)
+	b := cmp.Or(BudgetOf(h), servingBudget(r))
+	serveJSON(b, maxMessageBody(b), w, r, f)
+}
+
+func servingBudget(r *http.Request) *budget.Budget {
+	b, _ := r.Context().Value(budgetKey{}).(*budget.Budget)
+	return cmp.Or(b, &budget.Process)
+}
+
+func serveJSON[Req, Resp any](
+	b *budget.Budget, maxBytes int64, w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error),
+) {
 	if err := new(http.CrossOriginProtection).Check(r); err != nil {
 		WriteError(w, problem("wrong-origin", "%v", err))
 		return
 	}
+	defer meterBody(w, r, &b.ApplicationRequests, maxBytes).release()
 	var req Req
-	release, err := meterBody(w, r, &b.ApplicationRequests, maxApplicationBodyBytes)
-	defer release()
-	if err != nil {
-		err = problem("overloaded", "%v", err)
-	} else if err = readBody(r, &req); err == nil {
+	err := readBody(r, &req)
+	if err == nil {
 		err = respond(b, w, r, func(ctx context.Context) (Resp, error) {
 			return f(r.WithContext(guardIdempotencyKey(ctx, r, req)), req)
 		})

@@ -1,55 +1,138 @@
 package api
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
+	"chainmail/engine/protocol"
 	"chainmail/internal/budget"
 )
 
-var errBodyBudget = errors.New("too many large HTTP requests are in progress; " +
-	"try again later, or raise limits.queued_bytes and limits.memory")
+const (
+	// bodyPatience is how long a body waits for memory.
+	bodyPatience = time.Second
+	// maxBodyValues limits the JSON values in a body. Decoded, a value such as {} can take hundreds of times
+	// its size, so the limit on bytes does not protect the memory.
+	maxBodyValues = 1 << 20
+)
 
-// meteredBody is a request body that holds memory of an account until it is released. Otherwise callers
-// could fill the memory before the node's own limits apply.
-type meteredBody struct {
-	io.ReadCloser
-	memory   budget.Holder
-	read     int
-	maxBytes int
+// maxMessageBody returns the limit of a body that carries a message. The largest message fits even if each
+// of its bytes is escaped, as in \u0001, unless the member has too little memory to decode that.
+func maxMessageBody(b *budget.Budget) int64 {
+	const escapeBytes, envelopeBytes, memoryDivisor = 6, 64 << 10, 8
+	bytes := escapeBytes*cmp.Or(b.MaxMessage.Load(), protocol.DefaultState) + envelopeBytes
+	if memory := b.Memory.Load(); memory > 0 {
+		bytes = min(bytes, memory/memoryDivisor)
+	}
+	return max(bytes, maxBody)
 }
 
-// meterBody limits the body of r to maxBytes, and reserves its announced length. If that does not fit, the error
-// matches errBodyBudget, and the body is not read. The caller must call release in any case.
-func meterBody(w http.ResponseWriter, r *http.Request, a *budget.Account, maxBytes int64) (release func(), _ error) {
-	b := &meteredBody{ReadCloser: http.MaxBytesReader(w, r.Body, maxBytes), memory: budget.Holder{Account: a}, maxBytes: int(maxBytes)}
-	r.Body = b
-	if err := b.reserve(int(min(max(r.ContentLength, 0), maxBytes))); err != nil {
-		w.Header().Set("Connection", "close")
-		return b.memory.Close, err
+var (
+	errBodyBudget = errors.New("too many large HTTP requests are in progress; " +
+		"try again later, or raise limits.queued_bytes and limits.memory")
+	errBodyValues = fmt.Errorf("the body has more than %d JSON values; split it into several requests", maxBodyValues)
+)
+
+type controllerKey struct{}
+
+// WithController returns a context for the request that w answers. It lets the handler interrupt a stalled
+// upload, even behind middleware whose ResponseWriter has no method Unwrap.
+func WithController(ctx context.Context, w http.ResponseWriter) context.Context {
+	return context.WithValue(ctx, controllerKey{}, w)
+}
+
+// meteredBody is a request body whose bytes hold memory of an account, from their arrival until it is
+// released. Otherwise callers could fill the memory before the node's own limits apply. A body up to
+// budget.SmallBytes costs no more than its connection does, and is not counted.
+type meteredBody struct {
+	io.ReadCloser
+	w        http.ResponseWriter
+	memory   budget.Arrival
+	maxBytes int64
+	read     int
+	err      error // of all further reads
+}
+
+// meterBody limits the body of r to maxBytes, and counts it in a. If it finds no memory, or is evicted
+// for its slowness, a read fails with errBodyBudget. The caller must call release before its handler returns.
+func meterBody(w http.ResponseWriter, r *http.Request, a *budget.Arrivals, maxBytes int64) *meteredBody {
+	b := &meteredBody{ReadCloser: http.MaxBytesReader(w, r.Body, maxBytes), w: w, maxBytes: maxBytes}
+	if r.ContentLength > maxBytes {
+		b.err = &http.MaxBytesError{Limit: maxBytes}
 	}
-	return b.memory.Close, nil
+	if original, ok := r.Context().Value(controllerKey{}).(http.ResponseWriter); ok {
+		b.w = original
+	}
+	b.memory = budget.Arrival{Account: a, Began: time.Now(), Patience: bodyPatience, Interrupt: b.interrupt}
+	r.Body = b
+	return b
 }
 
 func (b *meteredBody) Read(p []byte) (int, error) {
+	if b.err != nil {
+		return 0, b.err
+	}
 	n, err := b.ReadCloser.Read(p)
 	b.read += n
-	// The length was not announced, or middleware decompresses the body. The reader's buffer doubles as it grows.
-	if b.read > max(b.memory.Held(), budget.SmallBytes) {
-		if err := b.reserve(min(2*b.read, b.maxBytes)); err != nil {
-			return 0, err
-		}
+	b.err = err
+	if b.read <= budget.SmallBytes {
+		return n, err
+	}
+	if (n > 0 && !b.memory.Grow(b.read)) || (err != nil && !b.memory.Finish()) {
+		// After an interrupt, net/http cancels each further request on an HTTP/1 connection.
+		b.w.Header().Set("Connection", "close")
+		b.err = fmt.Errorf("%w; they may have %d bytes", errBodyBudget, b.memory.Account.Limit())
+		return 0, b.err
 	}
 	return n, err
 }
 
-// reserve replaces the reservation of the body.
-func (b *meteredBody) reserve(bytes int) error {
-	b.memory.Release(b.memory.Held())
-	if !b.memory.Reserve(bytes) {
-		return fmt.Errorf("%w; they may have %d bytes", errBodyBudget, b.memory.Account.Limit())
+// replace makes content the body, once that has been read. It has the same limit, and adds to the same memory.
+func (b *meteredBody) replace(content io.Reader) {
+	b.ReadCloser = http.MaxBytesReader(b.w, io.NopCloser(content), b.maxBytes)
+	if errors.Is(b.err, io.EOF) {
+		b.err = nil
 	}
-	return nil
+}
+
+func (b *meteredBody) interrupt() bool {
+	return http.NewResponseController(b.w).SetReadDeadline(time.Unix(1, 0)) == nil
+}
+
+func (b *meteredBody) release() {
+	if b.read > budget.SmallBytes {
+		b.memory.Close()
+	}
+}
+
+// valueCounter reads JSON text, and fails with errBodyValues beyond maxBodyValues.
+type valueCounter struct {
+	io.Reader
+	commas                int // outside of strings
+	isInString, isEscaped bool
+}
+
+func (c *valueCounter) Read(p []byte) (int, error) {
+	n, err := c.Reader.Read(p)
+	for _, b := range p[:n] {
+		switch {
+		case c.isEscaped:
+			c.isEscaped = false
+		case b == '\\':
+			c.isEscaped = true
+		case b == '"':
+			c.isInString = !c.isInString
+		case b == ',' && !c.isInString:
+			c.commas++
+		}
+	}
+	if c.commas >= maxBodyValues {
+		return 0, errBodyValues
+	}
+	return n, err
 }

@@ -1,119 +1,166 @@
 package api
 
 import (
-	"errors"
+	"bufio"
+	"context"
+	"encoding/base64"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"chainmail/internal/budget"
-
 	"chainmail"
+	"chainmail/actor"
+	"chainmail/chainmailtest"
+	"chainmail/internal/budget"
+	"chainmail/internal/test/testenv"
 )
 
-// The request bodies in memory are limited by the node's held bytes, even if their length is not
-// announced. A request without room is refused, and its body is not read.
-func TestBodiesAreBounded(t *testing.T) {
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Limits: chainmail.Limits{QueuedBytes: 4 << 20}})
-	if err != nil {
-		t.Fatal(err)
+// uploadServer serves the API of a member whose account for bodies has the given size, over HTTP/1 and HTTP/2.
+func uploadServer(t *testing.T, bytes int) (s *Server, dial func() net.Conn) {
+	s = NewServer(chainmailtest.New(t, chainmailtest.Options{Members: 1}).Node(0), Options{})
+	s.long.budget.HTTPRequests.SetLimit(bytes)
+	web, l := &http.Server{Handler: s, Protocols: new(http.Protocols)}, pipeListener{conns: make(chan net.Conn)}
+	web.Protocols.SetHTTP1(true)
+	web.Protocols.SetUnencryptedHTTP2(true)
+	go web.Serve(l)
+	t.Cleanup(func() { web.Close(); time.Sleep(time.Second) }) // net/http lingers after an unread body
+	return s, func() net.Conn {
+		near, far := net.Pipe()
+		t.Cleanup(func() { near.Close() })
+		l.conns <- far
+		return near
 	}
-	t.Cleanup(func() { n.Close() })
-	s := NewServer(n, Options{})
-	h := serve(t, s)
-	const size, medium = 1 << 20, budget.SmallBytes + 1
-	var keys atomic.Int64 // each request has its own key, because one key may not take all the room
-	send := func(body io.Reader, length int64) (*http.Response, error) {
-		q, err := http.NewRequest(http.MethodPost, fmt.Sprintf("%s/v1/actors/kv/k%d/put", h.URL, keys.Add(1)), body)
-		if err != nil {
-			t.Fatal(err)
-		}
-		q.ContentLength = length
-		return http.DefaultClient.Do(q)
-	}
-	used := func(want int) {
-		t.Helper()
-		for end := time.Now().Add(time.Minute); s.long.budget.HTTPRequests.Used() != want; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("%d bytes are held, want %d", s.long.budget.HTTPRequests.Used(), want)
-			}
-		}
-	}
-	value := `{"value":"` + strings.Repeat("x", size-12) + `"}`
-	var bodies []*io.PipeWriter
-	answers := make(chan error, 4)
-	for range 4 { // slow requests: their lengths are announced, and the rest has not arrived
-		r, w := io.Pipe()
-		bodies = append(bodies, w)
-		go func() {
-			resp, err := send(r, size)
-			if err == nil {
-				resp.Body.Close()
-				if resp.StatusCode != http.StatusOK {
-					err = errors.New(resp.Status)
-				}
-			}
-			answers <- err
-		}()
-		if _, err := io.WriteString(w, value[:1]); err != nil {
-			t.Fatal(err)
-		}
-	}
-	used(4 * size)
-	s.SetGrants(Grants{{Token: HashToken(operateToken), Right: Operate}})
-	resp, err := send(strings.NewReader(`{"value":""}`), 12)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp.Body.Close()
-	if resp.StatusCode != http.StatusUnauthorized {
-		t.Errorf("a caller without a token, when there is no room: %s", resp.Status)
-	}
-	s.SetGrants(nil)
-	for what, length := range map[string]int64{"told": medium, "not told": -1} {
-		resp, err := send(io.MultiReader(strings.NewReader(value[:medium-2]+`"}`)), length)
-		if err != nil {
-			t.Fatal(err)
-		}
-		b, _ := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if resp.StatusCode != http.StatusTooManyRequests || !strings.Contains(string(b), "queued_bytes") {
-			t.Errorf("a body whose length is %s: %s %s", what, resp.Status, b)
-		}
-	}
-	resp, err = send(strings.NewReader(`{"value":""}`), 12)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if resp.Body.Close(); resp.StatusCode != http.StatusOK {
-		t.Errorf("a small call, when there is no room: %s", resp.Status)
-	}
-	for _, w := range bodies {
-		if _, err := io.WriteString(w, value[1:]); err != nil {
-			t.Error(err)
-		}
-		w.Close()
-	}
-	for range bodies {
-		if err := <-answers; err != nil {
-			t.Error(err)
-		}
-	}
-	used(0)
 }
 
-func TestUnannouncedBodyReservesLittleMoreThanItHas(t *testing.T) {
+func kvBody(bytes int) string { return `{"value":"` + strings.Repeat("x", bytes) + `"}` }
+
+func TestAnnouncedBytesTakeNoMemory(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s, dial := uploadServer(t, 1<<20)
+		for _, line := range []string{"GET /ui/console.css", "GET /livez", "GET /v1/status", "POST /v1/actors/kv/k/put"} {
+			fmt.Fprintf(dial(), "%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 250000\r\n\r\n{", line)
+		}
+		synctest.Wait()
+		if got := s.long.budget.HTTPRequests.Used(); got != 0 {
+			t.Errorf("got %d bytes, want 0", got)
+		}
+	})
+}
+
+func TestSlowUploadsKeepNobodyOut(t *testing.T) {
+	const size, fitting, uploads = 64 << 10, 4, 20
+	for _, isHTTP2 := range []bool{false, true} {
+		for _, isTrickling := range []bool{false, true} {
+			testenv.VirtualTime(t, func(t *testing.T) {
+				s, dial := uploadServer(t, fitting*size)
+				var protocols http.Protocols
+				protocols.SetHTTP1(!isHTTP2)
+				protocols.SetUnencryptedHTTP2(isHTTP2)
+				c := http.Client{Transport: &http.Transport{Protocols: &protocols,
+					DialContext: func(context.Context, string, string) (net.Conn, error) { return dial(), nil }}}
+				put := func(body io.Reader) int {
+					resp, err := c.Post("http://localhost/v1/actors/kv/k/put", jsonMedia, body)
+					if err != nil {
+						return 0
+					}
+					resp.Body.Close()
+					return resp.StatusCode
+				}
+				evicted := make(chan int, uploads)
+				for range uploads {
+					r, w := io.Pipe()
+					defer r.Close()
+					go func() { evicted <- put(r) }()
+					go func() {
+						_, err := io.WriteString(w, kvBody(2 * size)[:size])
+						for ; isTrickling && err == nil; time.Sleep(10 * time.Millisecond) {
+							_, err = io.WriteString(w, "x")
+						}
+					}()
+					time.Sleep(time.Millisecond)
+				}
+				if got := put(strings.NewReader(kvBody(2 * fitting * size))); got != http.StatusOK {
+					t.Errorf("HTTP/2 %t, trickling %t: got the status %d, want 200", isHTTP2, isTrickling, got)
+				}
+				time.Sleep(bodyPatience)
+				if got := s.long.budget.HTTPRequests.Used(); got > (fitting+2)*size {
+					t.Errorf("HTTP/2 %t, trickling %t: got %d bytes, want about %d", isHTTP2, isTrickling, got, fitting*size)
+				}
+			})
+		}
+	}
+}
+
+func TestEvictedUploadIsTold(t *testing.T) {
 	const size = 2 * budget.SmallBytes
-	var account budget.Account
-	r := httptest.NewRequest(http.MethodPost, "/", io.MultiReader(strings.NewReader(strings.Repeat("x", size))))
-	release, err := meterBody(httptest.NewRecorder(), r, &account, 100*size)
-	defer release()
-	if _, readErr := io.ReadAll(r.Body); err != nil || readErr != nil || account.Used() < size || account.Used() > 2*size {
-		t.Errorf("got %d bytes and the errors %v, %v, want %d to %d bytes", account.Used(), err, readErr, size, 2*size)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s, dial := uploadServer(t, size)
+		stalled, body := dial(), kvBody(size)
+		// Its value is complete, but not its body.
+		fmt.Fprintf(stalled, "POST /v1/actors/kv/k/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(body)+1, body)
+		synctest.Wait()
+		w := httptest.NewRecorder()
+		s.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "http://localhost/v1/actors/kv/other/put", strings.NewReader(body)))
+		resp, err := http.ReadResponse(bufio.NewReader(stalled), nil)
+		if err != nil || resp.StatusCode != http.StatusTooManyRequests || !resp.Close || w.Code != http.StatusOK {
+			t.Errorf("got %v, %v, and %d for the other upload, want 429 with a close, and 200", resp, err, w.Code)
+		}
+		if got := s.long.budget.HTTPRequests.Used(); got != 0 {
+			t.Errorf("got %d bytes afterwards, want 0", got)
+		}
+	})
+}
+
+func TestFullAccountRefusesOnlyLargeBodies(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s, _ := uploadServer(t, 1<<20)
+		s.long.budget.HTTPRequests.Charge(1 << 20)
+		for size, want := range map[int]int{100: http.StatusOK, budget.SmallBytes: http.StatusTooManyRequests} {
+			w := httptest.NewRecorder()
+			s.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "http://localhost/v1/actors/kv/k/put", strings.NewReader(kvBody(size))))
+			if w.Code != want || want != http.StatusOK && !strings.Contains(w.Body.String(), "queued_bytes") {
+				t.Errorf("a value of %d bytes: got %d %s, want %d", size, w.Code, w.Body, want)
+			}
+		}
+	})
+}
+
+func TestLargestMessageGetsThrough(t *testing.T) {
+	const maxMessage, size = 512 << 10, 512<<10 - 16 // the encoding needs the rest
+	sink := actor.NewType("sink", actor.Options[struct{}]{})
+	actor.Handle(sink, "text", func(_ context.Context, _ *struct{}, m string) (int, error) { return len(m), nil })
+	actor.Handle(sink, "bytes", func(_ context.Context, _ *struct{}, m []byte) (int, error) { return len(m), nil })
+	actor.Handle(sink, "list", func(_ context.Context, _ *struct{}, m []int) (int, error) { return len(m), nil })
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{sink},
+		Limits: chainmail.Limits{State: maxMessage}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	s := NewServer(n, Options{})
+	for _, c := range []struct{ method, body, want string }{
+		{"text", `"` + strings.Repeat(`\u0001`, size) + `"`, fmt.Sprint(size)},
+		{"bytes", `"` + base64.StdEncoding.EncodeToString(make([]byte, size)) + `"`, fmt.Sprint(size)},
+		{"text", `"` + strings.Repeat("x", 7*maxMessage) + `"`, "the body has more than"},
+		{"list", "[" + strings.Repeat("0,", maxBodyValues) + "0]", "JSON values"},
+	} {
+		w := httptest.NewRecorder()
+		s.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "http://localhost/v1/actors/sink/k/"+c.method, strings.NewReader(c.body)))
+		if !strings.Contains(w.Body.String(), c.want) {
+			t.Errorf("%s of %d bytes: got %d %.200s, want %s", c.method, len(c.body), w.Code, w.Body, c.want)
+		}
+	}
+}
+
+func TestCommasInStringsAreNoValues(t *testing.T) {
+	c := valueCounter{Reader: strings.NewReader(`["a,b","\",","\\",1]`)}
+	if _, err := io.ReadAll(&c); err != nil || c.commas != 3 {
+		t.Errorf("got %d commas, %v, want 3", c.commas, err)
 	}
 }

@@ -2,7 +2,6 @@ package api
 
 import (
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"io"
 	"net/http"
@@ -59,16 +58,11 @@ func (r failedReader) Read([]byte) (int, error) { return 0, r.err }
 
 // decompressing wraps the handler of a route, so that it accepts a body in gzip. With that, most values
 // of 1 MiB pass a proxy that allows bodies of 1 MiB.
-func (to route) decompressing(handle handleFunc) handleFunc {
+func decompressing(handle handleFunc) handleFunc {
 	return func(s *Server, w http.ResponseWriter, r *http.Request) error {
-		if r.Header.Get(encodingHeader) != gzipEncoding {
-			return handle(s, w, r)
+		if body, ok := r.Body.(*meteredBody); ok && r.Header.Get(encodingHeader) == gzipEncoding {
+			body.replace(decompress(body))
 		}
-		inflated := *r
-		inflated.ContentLength = -1
-		inflated.Body = io.NopCloser(decompress(r.Body))
-		release, _ := meterBody(w, &inflated, &s.long.budget.HTTPRequests, cmp.Or(to.maxBodyBytes, maxBody))
-		defer release()
-		return handle(s, w, &inflated)
+		return handle(s, w, r)
 	}
 }

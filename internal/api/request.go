@@ -56,24 +56,30 @@ func readBody(r *http.Request, v any) error { return readBodyAs(r, v, reflect.Ty
 // readBodyAs parses a JSON request body into v, and rejects unknown fields. Its error messages
 // describe the expected body by the type in the last argument, which may differ from that of v.
 func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
-	d := json.NewDecoder(r.Body)
+	d := json.NewDecoder(&valueCounter{Reader: r.Body})
 	d.DisallowUnknownFields()
 	err := decodePresent(d, v, shown)
+	hasValue := err == nil
+	if hasValue { // the end of the body can fail in the same ways as its value
+		if _, err = d.Token(); errors.Is(err, io.EOF) {
+			return nil
+		}
+	}
 	var big *http.MaxBytesError
 	switch {
 	case errors.Is(err, errBodyBudget):
 		return problem("overloaded", "%v", err)
+	case errors.Is(err, errBodyValues):
+		return problem("bad-request", "%v", err)
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return problem("bad-request", "the body has not arrived in time; nothing has run, so send the request again")
 	case errors.As(err, &big):
 		return problem("bad-request", "the body has more than %d bytes", big.Limit)
-	case err != nil:
-		return problem("bad-request", "the body is not valid JSON for this request: %v", schema.Explain(err, shown))
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+	case hasValue:
 		return problem("bad-request", "the body has more text after its JSON object")
 	}
-	return nil
+	// The text may quote a value, and no budget counts an error response.
+	return problem("bad-request", "the body is not valid JSON for this request: %.2000v", schema.Explain(err, shown))
 }
 
 // decodePresent decodes the next JSON value into v, and fails if that would leave a t without a

@@ -149,7 +149,7 @@ func rawRoute[In, Out any, H handlers](
 		to.handle = refusingIdempotencyKey(to.handle)
 	}
 	if to.message != nil {
-		to.handle = to.decompressing(to.handle)
+		to.handle = decompressing(to.handle)
 	}
 	method, path, _ := strings.Cut(to.pattern, " ")
 	if !modifies(method, path) {

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"crypto/tls"
+	"errors"
 	"net/http"
 	"strings"
 	"sync"
@@ -39,6 +40,8 @@ type Options struct {
 	// Hold, if set, is called for each authorized request that needs a right. It protects the request's
 	// connection from eviction, or returns false if too many are protected.
 	Hold func(r *http.Request) bool
+	// HoldStream takes the place of Hold for an event stream.
+	HoldStream func(r *http.Request) bool
 }
 
 // Server serves the API of one member. It routes a request, has it authorized, and passes it to a
@@ -61,7 +64,7 @@ type Server struct {
 const MaxWait = 5 * time.Minute
 
 const (
-	maxBody        = 2 << 20  // fits a 1 MiB kv value in base64, with some headroom
+	maxBody        = 2 << 20  // for requests that carry no message; see maxMessageBody
 	maxRestore     = 16 << 20 // fits one key with the maximum size (protocol.MaxKeyBytes), in base64
 	defaultTimeout = 5 * time.Second
 )
@@ -100,9 +103,9 @@ func (s *Server) unknownPath(w http.ResponseWriter, r *http.Request) {
 	writeProblem(w, problem("unknown-path", "%s is not part of this API", requestLine(r)))
 }
 
-// isLeaving reports whether the server is closed or the member is leaving. Each response then closes
+// IsLeaving reports whether the server is closed or the member is leaving. Each response should then close
 // its connection, so that clients move to other members before this one stops.
-func (s *Server) isLeaving() bool {
+func (s *Server) IsLeaving() bool {
 	select {
 	case <-s.long.closed:
 		return true
@@ -129,7 +132,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if handleCORS(w, r) {
 		return
 	}
-	if s.isLeaving() {
+	if s.IsLeaving() {
 		w.Header().Set("Connection", "close")
 	}
 	if h := s.byKey(r); h != nil {
@@ -141,8 +144,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serve authorizes a request, reserves memory budget for its body and calls the route's handler.
-// Authorization comes first, so that unauthorized callers cannot use up the budget.
+// serve authorizes a request, and calls the route's handler. Authorization comes first, so that
+// unauthorized callers cannot use up the budget for bodies.
 func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	r, done := s.auth.withReauthorization(r, to)
 	defer done()
@@ -159,22 +162,30 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	// can use an open route, so those get no protection. Only calls of actors are refused for lack of
 	// room, so that they cannot lock operators out.
 	_, isCall := to.calledMethod(r)
-	if hold := s.auth.opt.Hold; hold != nil && to.right > Open && !hold(r) && isCall {
+	hold := s.auth.opt.Hold
+	if to.media == "text/event-stream" {
+		hold = s.auth.opt.HoldStream
+	}
+	if hold != nil && to.right > Open && !hold(r) && isCall {
 		return s.refuse(to, r, problem("overloaded", "too many HTTP requests are in progress at member %s, "+
-			"in total or from one address; ask another member, or raise limits.http_connections", s.node.ID()))
+			"in total or from one address; ask another member, or raise limits.http_connections and limits.memory", s.node.ID()))
 	}
-	release, err := meterBody(w, r, &s.long.budget.HTTPRequests, cmp.Or(to.maxBodyBytes, maxBody))
-	defer release()
-	if err != nil {
-		return s.refuse(to, r, problem("overloaded", "member %s: %v", s.node.ID(), err))
+	maxBytes := cmp.Or(to.maxBodyBytes, maxBody)
+	if isCall {
+		maxBytes = maxMessageBody(s.long.budget)
 	}
+	body := meterBody(w, r, &s.long.budget.HTTPRequests, maxBytes)
+	defer body.release()
 	if to.isBlocking {
 		// A blocking query first waits until the revision of the placement exceeds ?index=.
 		if err := s.long.block(w, r); err != nil {
 			return err
 		}
 	}
-	err = to.handle(s, w, r)
+	err := to.handle(s, w, r)
+	if err != nil && errors.Is(body.err, errBodyBudget) {
+		return s.refuse(to, r, problem("overloaded", "member %s: %v", s.node.ID(), body.err))
+	}
 	if err != nil && !s.coord.Joined() && s.coord.ClusterID() == "" {
 		// The member belongs to no cluster, so the usual hint would not help.
 		return hints{"unavailable": NoClusterHint}.apply(err)

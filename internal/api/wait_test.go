@@ -14,7 +14,7 @@ import (
 	"chainmail/internal/test/testenv"
 )
 
-// No request waits longer than MaxWait, and no body is larger than maxBody.
+// No request waits longer than MaxWait, and no body is larger than its limit.
 func TestRequestsAreBounded(t *testing.T) {
 	r := httptest.NewRequest(http.MethodGet, "/?wait=10h", nil)
 	if d, err := durationParam(r, "wait", time.Second); err != nil || d != MaxWait {
@@ -22,12 +22,12 @@ func TestRequestsAreBounded(t *testing.T) {
 	}
 	s := NewServer(devNode(t), Options{})
 	for size, want := range map[int]int{maxBody / 4: http.StatusOK, maxBody: http.StatusBadRequest} {
-		r := httptest.NewRequest(http.MethodPost, "http://localhost/v1/actors/kv/k/put",
-			strings.NewReader(`{"value":"`+strings.Repeat("x", size)+`"}`))
+		r := httptest.NewRequest(http.MethodPut, "http://localhost/v1/limits",
+			strings.NewReader(`{"rate":1000000}`+strings.Repeat(" ", size)))
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, r)
 		if w.Code != want {
-			t.Errorf("a value of %d bytes is answered %d %.200s", size, w.Code, w.Body)
+			t.Errorf("a body of %d bytes is answered %d %.200s", size, w.Code, w.Body)
 		}
 	}
 }

@@ -28,15 +28,18 @@ type Budget struct {
 	Changes     Account // recent commits, for the watchers of prefixes
 	Listings    Account // the pages of keys that are being gathered
 
-	ClientRequests Account // from their first byte until they have run
-	ClientAnswers  Account // until they are sent
-	HTTPRequests   Account // the bodies of requests to the API
-	HTTPWatchers   Account // the keys that the watchers of prefixes remember
-	HTTPHeaders    Account // long headers that have not arrived completely
-	HTTPAnswers    Answers // responses that wait for their readers
+	ClientRequests Account  // from their first byte until they have run
+	ClientAnswers  Account  // until they are sent
+	HTTPRequests   Arrivals // the bodies of requests to the API
+	HTTPWatchers   Account  // the keys that the watchers of prefixes remember
+	HTTPHeaders    Arrivals // long headers that have not arrived completely
+	HTTPAnswers    Answers  // responses that wait for their readers
 	// ApplicationRequests counts the bodies of requests to an application's routes. It is apart from
 	// HTTPRequests, which callers without a token must not be able to fill.
-	ApplicationRequests Account
+	ApplicationRequests Arrivals
+
+	MaxMessage atomic.Int64 // limits.max_message, or 0 for its default
+	Memory     atomic.Int64 // the limit that the accounts share, or 0 for none
 }
 
 // Answers is an account that knows its large holders, so that a new answer can take the memory of

@@ -9,5 +9,7 @@
 // free. So one caller gets at most half, and those that hold the most are refused first. The last
 // reservation may exceed the limit, so that a message of any size can pass.
 //
+// HTTP requests count only as their bytes arrive, and take the memory of those that stall; see Arrivals.
+//
 // Caches are never refused. They charge their accounts, and evict while those are above their limits.
 package budget

@@ -16,9 +16,10 @@ import (
 //
 //	mux.Handle("POST /accounts/{key}/deposit", httpapi.Method(node, Deposit))
 //
-// The body is the message as JSON; see [JSON]. The header Idempotency-Key is passed on to the
-// call. The handler does no authorization, so Method panics if m is private. To call a private
-// method after your own checks, use JSON.
+// The body is the message as JSON; see [JSON]. It may be as large as the largest message needs; for a
+// lower limit, use http.MaxBytesHandler. The header Idempotency-Key is passed on to the call. The
+// handler does no authorization, so Method panics if m is private. To call a private method after
+// your own checks, use JSON.
 func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handler {
 	method := host.MethodOf(m)
 	if method.IsPrivate {
@@ -33,7 +34,7 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 		c.IdempotencyKey = idempotencyKey
 		return method.AskJSON(r.Context(), calls.External(a), c)
 	}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(api.BudgetOf(a), w, r, call) })
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeMessage(a, w, r, call) })
 }
 
 // JSON returns a handler that decodes the request's body, calls f, and answers with its result as
@@ -41,8 +42,8 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 // is refused unless a Req can be nil. Unknown fields and bodies above 1 MiB are
 // refused, and so are a browser's writes from other origins (see http.CrossOriginProtection).
 // The handlers of a member together hold at most 32 MiB of bodies above 16 KiB, and less under a
-// small Limits.Memory. So do the handlers in a process that know no member. Further such requests
-// fail as overloaded, so give your server a ReadTimeout.
+// small Limits.Memory. So do the handlers in a process that know no member. Beyond that, uploads
+// that stall fail as overloaded, or else the new request does.
 // The request's context ends after the duration in ?timeout=, by default 5 s.
 //
 // The sender of the header Idempotency-Key believes that a repeat is safe. HTTP requires that of a route for
@@ -51,7 +52,7 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 // Otherwise it is not sent, and its error has the status 400. If f makes repeats safe in another way, it says
 // so by deleting the header first.
 func JSON[Req, Resp any](f func(*http.Request, Req) (Resp, error)) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(nil, w, r, f) })
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(w, r, f) })
 }
 
 // Error answers with err as the API does: with a problem details object (RFC 9457), whose status

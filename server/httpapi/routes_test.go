@@ -38,7 +38,7 @@ func TestMethod(t *testing.T) {
 		{``, "", 400, "is missing"},
 		{`{"times": 101}`, "", 422, `"error_code":1`},
 		{`{"tmies": 1}`, "", 400, "tmies"},
-		{strings.Repeat(" ", 2<<20), "", 400, "more than"},
+		{`{"times": 1}` + strings.Repeat(" ", 2<<20), "", 200, "6"}, // a message may be larger than the body for JSON
 	} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "/guests/ada", strings.NewReader(x.body))
 		if x.idempotencyKey != "" {
@@ -94,7 +94,9 @@ func TestJSONLimitsBodyLongerThanAnnounced(t *testing.T) {
 func TestJSONLimitsAllBodiesTogether(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, announced := range []int64{1 << 20, 1 << 19, 1 << 10, -1} {
-		t.Run(fmt.Sprint(announced), func(t *testing.T) { testBodiesTogether(t, announced) })
+		t.Run(fmt.Sprint(announced), func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) { testBodiesTogether(t, announced) })
+		})
 	}
 }
 
@@ -109,7 +111,7 @@ func testBodiesTogether(t *testing.T, announced int64) {
 	}
 	var slow sync.WaitGroup
 	var bodies []io.Closer
-	for range 32 {
+	for range 33 { // the last one exceeds the limit
 		r, w := io.Pipe()
 		bodies = append(bodies, w)
 		slow.Go(func() { send(r); r.Close() })

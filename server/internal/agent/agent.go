@@ -54,7 +54,8 @@ type agent struct {
 
 	isLeaving atomic.Bool // set while the goroutine of requestLeave runs
 
-	program Program
+	program        Program
+	endApplication context.CancelFunc // ends the context of Program.Setup, and the streams of its routes
 	// applyOverrides reapplies the limits that Program.Configure changed at startup to a reloaded configuration.
 	applyOverrides func(*chainmail.Config)
 }
@@ -83,7 +84,7 @@ func (a *agent) run(ctx context.Context) error {
 		return fail(Starting, "start: %w", err)
 	}
 	defer a.stop()
-	defer stopping() // before stop, which would otherwise wait for the application's event streams
+	defer stopping()
 	go a.notifyReady(running)
 	go a.callOnReady(running) // not waited for, so that the application cannot block the shutdown
 	signals := make(chan os.Signal, 2)
@@ -210,27 +211,33 @@ func (a *agent) start(ctx context.Context) (err error) {
 	a.budget = member.Of(a.node).Budget
 	set, err := a.credentials()
 	if err == nil {
-		err = a.setUpApplication(ctx)
+		var application context.Context
+		application, a.endApplication = context.WithCancel(ctx)
+		err = a.setUpApplication(application)
 	}
 	if err != nil {
 		a.node.Close()
 		return err
 	}
-	callers := newConnLimiter(a.log, &a.budget.HTTPHeaders, a.affordableConnections(a.cfg.HTTPConnections))
-	l = limitedListener{l, callers}
+	// The API ends its streams itself, with an event that tells the caller to go to another member.
+	a.http = a.newHTTPServer(context.Background(), l, nil, a.affordableConnections(a.cfg.HTTPConnections))
 	var certificate func() (*tls.Certificate, error)
 	if set != nil {
 		// The member has certificates, so the API uses TLS. A token can replace a client certificate.
 		certificate = func() (*tls.Certificate, error) { return set.Certificate(), nil }
-		l = listenTLS(l, set, a.cfg.TokenFile != "")
+		a.http.listener = listenTLS(a.http.listener, set, a.cfg.TokenFile != "")
 	}
 	a.api = api.NewServer(a.node, api.Options{
 		Grants: grants, Metrics: a.gatherer(), Leave: a.requestLeave,
 		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins,
-		Cluster: certificateCluster(a.cfg.Node), Hold: callers.hold, CheckUser: a.userCheck(),
+		Cluster: certificateCluster(a.cfg.Node), Hold: hold, HoldStream: holdStream, CheckUser: a.userCheck(),
 	})
-	a.http = a.newHTTPServer(a.api, callers)
-	a.serve(a.http, l)
+	a.http.Handler = a.api
+	if a.public != nil {
+		a.serve(a.public, a.api.IsLeaving)
+		a.log.Info("routes of the application are served", "http", a.public.listener.Addr().String())
+	}
+	a.serve(a.http, a.api.IsLeaving)
 	isServing.Store(true)
 	a.warnUnusedGrants(grants)
 	if a.cfg.PlainTokens() {
@@ -275,9 +282,9 @@ func (a *agent) reload(ctx context.Context) {
 		return
 	}
 	connections := a.affordableConnections(next.HTTPConnections)
-	a.http.callers.setLimit(connections)
+	a.http.callers.setLimits(connections)
 	if a.public != nil {
-		a.public.callers.setLimit(connections)
+		a.public.callers.setLimits(connections)
 	}
 	// These limits hold for the whole cluster. Setting them at every reload would undo what an
 	// operator has set with "cluster limits".

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,6 +27,22 @@ import (
 // of its API once the member is ready.
 func readyAgent(t *testing.T, lines string) (addr string) {
 	t.Helper()
+	return startAgent(t, lines, Program{}).addr
+}
+
+// testAgent is a running agent.
+type testAgent struct {
+	addr, publicAddr string
+	onRemoved        func() // tells the agent in the background that its member has left
+}
+
+// startAgent is like readyAgent for a program. If that has routes, it serves them.
+func startAgent(t *testing.T, lines string, p Program) *testAgent {
+	t.Helper()
+	if p.Setup != nil {
+		lines += "\npublic_addr = \"127.0.0.1:0\""
+	}
+	a := new(testAgent)
 	path := filepath.Join(t.TempDir(), "config.hcl")
 	lines += "\nbind_addr = \"127.0.0.1\"\ndata_dir = \"\"\nports {\n http = 0\n cluster = 0\n}\nstore {\n backend = \"memory\"\n}\n"
 	if err := os.WriteFile(path, []byte(lines), 0o600); err != nil {
@@ -35,12 +52,14 @@ func readyAgent(t *testing.T, lines string) (addr string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := Options{File: file, Log: hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard})}
+	var log testenv.Buffer
+	o := Options{File: file, Program: p, Log: hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: &log})}
 	if o.Config, err = file.Agent(); err != nil {
 		t.Fatal(err)
 	}
 	o.Program.Configure = func(c *chainmail.Config) error {
-		addr = c.HTTPAddr
+		a.addr = c.HTTPAddr
+		a.onRemoved = func() { go c.OnRemoved(t.Context()) }
 		c.Dev = true
 		c.Raft.Heartbeat = 0
 		c.Replicas = 0
@@ -60,7 +79,9 @@ func readyAgent(t *testing.T, lines string) (addr string) {
 	case <-ended:
 		t.FailNow()
 	}
-	return addr
+	_, rest, _ := strings.Cut(log.String(), "routes of the application are served: http=")
+	a.publicAddr, _, _ = strings.Cut(rest, "\n")
+	return a
 }
 
 func TestOnReadyIsRetried(t *testing.T) {

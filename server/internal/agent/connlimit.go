@@ -1,44 +1,79 @@
 package agent
 
 import (
-	"context"
-	"crypto/tls"
-	"errors"
-	"fmt"
 	"net"
-	"net/http"
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/internal/budget"
 	"chainmail/internal/logging"
-	"chainmail/transport"
 )
 
 const (
 	// reserveDivisor keeps 1/reserveDivisor of the connection limit for new connections, so that health
-	// checks and operators get in while callers hold all others.
+	// checks and operators get in while callers hold all others. Reads leave as much again to writes.
 	reserveDivisor = 8
 	// perAddressDivisor lets one remote address hold 1/perAddressDivisor of the connection limit. One
 	// client therefore cannot hold all connections, while a proxy in front of the members still gets
 	// many. Loopback addresses are exempt, for a proxy on the member's host.
 	perAddressDivisor = 2
+	// A caller has stalled once it has blocked a write for writeStallTime.
+	writeStallTime = 2 * time.Second
 )
 
-// connState tells whether a connection can be evicted.
+// connState tells whether a connection can be evicted, and which limit it counts against.
 type connState uint8
 
 const (
 	// connNew is the state of a connection from its start, and from each request's header, until hold
 	// succeeds. So it covers handshakes, unfinished headers, strangers and health checks.
-	connNew  connState = iota
-	connHeld           // a request of a caller is in progress; it is never evicted
-	connIdle           // its last request was held
+	connNew connState = iota
+	// In these three states, a request is held. It is evicted only while its caller stalls.
+	connReading   // GET or HEAD, which may be a long poll
+	connWriting   // another method
+	connStreaming // a response without an end, or a hijacked connection
+	connIdle      // its last request was held
 	connStates
 )
+
+func (s connState) isHeld() bool { return s != connNew && s != connIdle }
+
+// connCounts has the number of slots in each state.
+type connCounts [connStates]int
+
+// connLimits are the limits of one HTTP server.
+type connLimits struct {
+	total    int // all connections
+	requests int // those that are no streams; at most total
+	streams  int // leaves a part of total to requests
+}
+
+// slot is the place of a connection in a connLimiter. A request of HTTP/2 has one too, because it
+// takes about as much memory.
+type slot struct {
+	peer  net.Addr
+	from  netip.Prefix // invalid for a loopback address
+	close func() error // evicts it, without blocking
+
+	awaitsBody atomic.Bool  // the body of its request has not arrived completely
+	isReading  atomic.Bool  // net/http also reads after the body, to notice a disconnect
+	writeBegan atomic.Int64 // Unix time in nanoseconds; 0 between writes
+
+	// Guarded by connLimiter.mu.
+	counts *connCounts // of from
+	state  connState
+	since  uint64 // connLimiter.changes when it entered state
+}
+
+// hasStalled reports whether the request waits for its caller, to send its body or to read its response.
+func (s *slot) hasStalled(now time.Time) bool {
+	began := s.writeBegan.Load()
+	return s.isReading.Load() && s.awaitsBody.Load() || began != 0 && now.Sub(time.Unix(0, began)) >= writeStallTime
+}
 
 // connLimiter limits the connections of an HTTP server. Who is behind a connection is known only once
 // it has sent a request, so no connection is refused. At the limit, it evicts another one:
@@ -46,268 +81,217 @@ const (
 //   - a new one, if they exceed the reserve, so that strangers cannot evict callers
 //   - otherwise an idle one. There is one, because held connections do not fill the reserve.
 //
-// Among those it takes the oldest of the address that has the most.
+// If too many requests are held, a further one evicts one whose caller has stalled, or else is refused.
+// The victim is always the oldest of the address that has the most.
 type connLimiter struct {
 	log     hclog.Logger
-	headers *budget.Account // for unfinished headers
-	refused atomic.Uint64   // evicted connections, and requests that were not held
+	headers *budget.Arrivals // for unfinished headers
+	refused atomic.Uint64    // evicted connections, and requests that were not held
 
 	mu      sync.Mutex
-	maximum int
-	conns   map[*limitedConn]struct{}
+	limits  connLimits
+	slots   map[*slot]struct{}
 	total   connCounts
 	from    map[netip.Prefix]*connCounts
 	changes uint64 // number of changes of state so far
 }
 
-// connCounts has the number of connections in each state.
-type connCounts [connStates]int
-
-// limitedConn is a connection that counts against a connLimiter until it is closed, even if a handler
-// has hijacked it.
-type limitedConn struct {
-	net.Conn
-	limiter *connLimiter
-	from    netip.Prefix // invalid for a loopback address
-
-	headerBytes atomic.Int64 // memory for the unfinished handshake or header
-	blowUp      atomic.Int64 // what each further byte adds to headerBytes; 0 once the header is complete
-	isOwnUser   atomic.Bool  // see checkUser
-
-	// Guarded by limiter.mu.
-	counts *connCounts // of from
-	state  connState
-	since  uint64 // limiter.changes when it entered state
+func newConnLimiter(log hclog.Logger, headers *budget.Arrivals, limits connLimits) *connLimiter {
+	return &connLimiter{log: logging.Sampled(log), headers: headers, limits: limits,
+		slots: map[*slot]struct{}{}, from: map[netip.Prefix]*connCounts{}}
 }
 
-const (
-	// net/http holds a header of empty fields at headerBlowUp times its size.
-	headerBlowUp = 20
-	// A connection that holds more than smallHeaderBytes while it waits for the rest needs memory of the budget.
-	smallHeaderBytes = 40 << 10
-	// maxHeaderFields bounds the memory of a complete header, which a request may hold for minutes.
-	maxHeaderFields = 100
-)
-
-var errHeaderMemory = errors.New("too many connections are sending long headers")
-
-func (c *limitedConn) Read(b []byte) (int, error) {
-	if before := int(c.headerBytes.Load()); before > smallHeaderBytes {
-		if !c.limiter.headers.Reserve(before, 0) {
-			c.limiter.countRefusal(errHeaderMemory.Error(), c)
-			return 0, errHeaderMemory
-		}
-		defer c.limiter.headers.Release(before)
-	}
-	n, err := c.Conn.Read(b)
-	c.headerBytes.Add(int64(n) * c.blowUp.Load())
-	return n, err
-}
-
-// countReads begins a new count of headerBytes.
-func (c *limitedConn) countReads(blowUp int64) {
-	c.headerBytes.Store(0)
-	c.blowUp.Store(blowUp)
-}
-
-// limitHeaderFields refuses the requests with more than maxHeaderFields, and passes the others to h.
-func limitHeaderFields(h http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if len(r.Header) > maxHeaderFields {
-			w.Header().Set("Connection", "close")
-			http.Error(w, fmt.Sprintf("the header has more than %d fields", maxHeaderFields), http.StatusRequestHeaderFieldsTooLarge)
-			return
-		}
-		h.ServeHTTP(w, r)
-	})
-}
-
-func (c *limitedConn) Close() error {
-	defer c.limiter.remove(c) // only then is the descriptor free
-	return c.Conn.Close()
-}
-
-// CloseWrite lets net/http deliver a response although the request was not read to its end.
-func (c *limitedConn) CloseWrite() error {
-	if tcp, ok := c.Conn.(*net.TCPConn); ok {
-		return tcp.CloseWrite()
-	}
-	return nil
-}
-
-// limitedListener passes its connections to a connLimiter. It must be beneath TLS, because closing a
-// TLS connection can block.
-type limitedListener struct {
-	net.Listener
-	limiter *connLimiter
-}
-
-func (l limitedListener) Accept() (net.Conn, error) {
-	conn, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	added, evicted := l.limiter.add(conn)
-	if evicted != nil {
-		evicted.Close()
-		l.limiter.countRefusal("too many http connections are open, so an idle one is closed", evicted)
-	}
-	return added, nil
-}
-
-func newConnLimiter(log hclog.Logger, headers *budget.Account, maximum int) *connLimiter {
-	return &connLimiter{log: logging.Sampled(log), headers: headers, maximum: maximum,
-		conns: map[*limitedConn]struct{}{}, from: map[netip.Prefix]*connCounts{}}
-}
-
+// limit returns the maximum number of connections that are no streams.
 func (l *connLimiter) limit() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.maximum
+	return l.limits.requests
 }
 
-// setLimit sets the maximum number of connections. It closes none.
-func (l *connLimiter) setLimit(maximum int) {
+// setLimits replaces the limits. It closes no connection.
+func (l *connLimiter) setLimits(limits connLimits) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.maximum = maximum
+	l.limits = limits
 }
 
-// open returns the number of open connections.
-func (l *connLimiter) open() int {
+// counts returns the number of open connections in each state.
+func (l *connLimiter) counts() connCounts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.conns)
+	return l.total
 }
 
-// connKey is the key of the *limitedConn in the context of a request.
-type connKey struct{}
-
-// withConn is the http.Server.ConnContext hook.
-func withConn(ctx context.Context, conn net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, beneathTLS(conn))
-}
-
-func beneathTLS(conn net.Conn) *limitedConn {
-	if secure, ok := conn.(*tls.Conn); ok {
-		conn = secure.NetConn()
+// add registers a new slot, and evicts another one if the limit is reached.
+func (l *connLimiter) add(s *slot) {
+	l.mu.Lock()
+	var evicted *slot
+	if len(l.slots)-l.total[connStreaming] >= l.capacity() {
+		state := connIdle // there is none only if the limit was lowered
+		if l.total[connNew] >= l.reserve() {
+			state = connNew
+		}
+		evicted = l.takeVictim(func(other *slot) bool { return other.state == state })
 	}
-	return conn.(*limitedConn)
+	if l.from[s.from] == nil {
+		l.from[s.from] = new(connCounts)
+	}
+	s.counts = l.from[s.from]
+	l.slots[s] = struct{}{}
+	l.count(s, 1)
+	l.setState(s, connNew)
+	l.mu.Unlock()
+	l.evict(evicted, "too many http connections are open, so an idle one is closed")
 }
 
-// trackState is the http.Server.ConnState hook.
-func (l *connLimiter) trackState(conn net.Conn, s http.ConnState) {
-	c := beneathTLS(conn)
-	switch _, isTLS := conn.(*tls.Conn); {
-	case s == http.StateNew && isTLS: // until the handshake ends
-		c.countReads(1)
-	case s == http.StateNew, s == http.StateIdle:
-		c.countReads(headerBlowUp)
-	default: // net/http keeps reading during a request, and cancels it if a read fails
-		c.countReads(0)
-	}
+// beginRequest records that the header of a request has arrived.
+func (l *connLimiter) beginRequest(s *slot) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch {
-	case s == http.StateActive:
-		l.setState(c, connNew)
-	case s == http.StateIdle && c.state == connHeld:
-		l.setState(c, connIdle)
+	l.setState(s, connNew)
+}
+
+// endRequest records that a response has been sent.
+func (l *connLimiter) endRequest(s *slot) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s.state.isHeld() {
+		l.setState(s, connIdle)
 	}
 }
 
-// hold protects the connection of r from eviction until the response has been sent. It returns false if
-// too many connections are held, in total or by r's address.
-func (l *connLimiter) hold(r *http.Request) bool {
-	c := r.Context().Value(connKey{}).(*limitedConn)
+// hold moves s to a held state until its response has been sent. It returns false if too many slots are
+// held, in total or by the address of s.
+func (l *connLimiter) hold(s *slot, state connState) bool {
 	l.mu.Lock()
-	isFull := l.total[connHeld] >= max(l.maximum-l.reserve(), 1)
-	isAddressFull := c.from.IsValid() && c.counts[connHeld] >= max(l.maximum/perAddressDivisor, 1)
+	var evicted []*slot
+	isFull, isAddressFull := l.isFull(s, state)
+	for isFull || isAddressFull {
+		now := time.Now()
+		victim := l.takeVictim(func(other *slot) bool {
+			sharesLimit := other.state.isHeld() && (other.state == connStreaming) == (state == connStreaming)
+			return sharesLimit && other.hasStalled(now) && (!isAddressFull || other.from == s.from)
+		})
+		if victim == nil {
+			break
+		}
+		evicted = append(evicted, victim)
+		isFull, isAddressFull = l.isFull(s, state)
+	}
 	isHeld := !isFull && !isAddressFull
 	if isHeld {
-		l.setState(c, connHeld)
+		l.setState(s, state)
 	}
 	l.mu.Unlock()
+	for _, victim := range evicted {
+		l.evict(victim, "too many http requests are in progress, so a stalled one is closed")
+	}
 	if !isHeld {
-		l.countRefusal("too many http requests are in progress", c)
+		l.countRefusal("too many http requests are in progress", s)
 	}
 	return isHeld
 }
 
-func (l *connLimiter) countRefusal(message string, c *limitedConn) {
-	l.refused.Add(1)
-	l.log.Warn(message, "peer", c.RemoteAddr(), "limit", l.limit())
-}
-
-// reserve returns the number of connections that are kept for new ones. The caller holds mu.
-func (l *connLimiter) reserve() int { return max(l.maximum/reserveDivisor, 1) }
-
-// add registers a new connection. It also returns the connection that the caller must close, or nil.
-func (l *connLimiter) add(conn net.Conn) (added, evicted *limitedConn) {
-	c := &limitedConn{Conn: conn, limiter: l}
-	if a, ok := conn.RemoteAddr().(*net.TCPAddr); ok && !a.IP.IsLoopback() {
-		c.from = transport.Origin(a)
-	}
+// share protects a connection of HTTP/2 like the request that it has just been admitted for.
+func (l *connLimiter) share(conn *slot, state connState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch {
-	case len(l.conns) < l.maximum:
-	case l.total[connNew] >= l.reserve():
-		evicted = l.victim(connNew)
-	default:
-		evicted = l.victim(connIdle) // there is none only if the limit was lowered
+	if conn.state != connStreaming { // a stream outlasts the requests beside it
+		l.setState(conn, state)
 	}
-	if l.from[c.from] == nil {
-		l.from[c.from] = new(connCounts)
-	}
-	c.counts = l.from[c.from]
-	l.conns[c] = struct{}{}
-	l.count(c, 1)
-	l.setState(c, connNew)
-	return c, evicted
 }
 
-// victim returns the connection in the given state to evict, or nil. The caller holds mu.
-func (l *connLimiter) victim(s connState) (worst *limitedConn) {
-	for c := range l.conns {
+// isFull reports whether all addresses together, and that of s, have reached their limits for a held
+// state. The caller holds mu.
+func (l *connLimiter) isFull(s *slot, state connState) (inTotal, forAddress bool) {
+	reaches := func(c *connCounts, limit int) bool {
+		limit = max(limit, 1)
+		switch state {
+		case connStreaming:
+			return c[connStreaming] >= limit
+		case connReading: // long polls must not lock out writers
+			if c[connReading] >= limit-limit/(reserveDivisor-1) {
+				return true
+			}
+		}
+		return c[connReading]+c[connWriting] >= limit
+	}
+	limit, addressLimit := l.capacity()-l.reserve(), l.capacity()/perAddressDivisor
+	if state == connStreaming {
+		limit = l.limits.streams
+		addressLimit = limit * 2 / 3 // half of the total, unless memory is short
+	}
+	return reaches(&l.total, limit), s.from.IsValid() && reaches(s.counts, addressLimit)
+}
+
+// capacity returns the number of slots for all but streams. The caller holds mu.
+func (l *connLimiter) capacity() int {
+	return min(l.limits.requests, l.limits.total-l.total[connStreaming])
+}
+
+// reserve returns the number of slots that are kept for new connections. The caller holds mu.
+func (l *connLimiter) reserve() int { return max(l.limits.requests/reserveDivisor, 1) }
+
+// takeVictim removes and returns the slot to evict among the candidates, or nil. The caller holds mu.
+func (l *connLimiter) takeVictim(isCandidate func(*slot) bool) (worst *slot) {
+	for s := range l.slots {
 		switch {
-		case c.state != s:
-		case worst == nil, c.counts[s] > worst.counts[s]:
-			worst = c
-		case c.counts[s] == worst.counts[s] && c.since < worst.since:
-			worst = c
+		case !isCandidate(s):
+		case worst == nil, s.counts[s.state] > worst.counts[worst.state]:
+			worst = s
+		case s.counts[s.state] == worst.counts[worst.state] && s.since < worst.since:
+			worst = s
 		}
 	}
+	l.forget(worst)
 	return worst
 }
 
-// setState changes the state of c, unless it is closed. The caller holds mu.
-func (l *connLimiter) setState(c *limitedConn, s connState) {
-	if _, isOpen := l.conns[c]; !isOpen {
+// evict closes a result of takeVictim.
+func (l *connLimiter) evict(s *slot, message string) {
+	if s != nil {
+		s.close()
+		l.countRefusal(message, s)
+	}
+}
+
+func (l *connLimiter) countRefusal(message string, s *slot) {
+	l.refused.Add(1)
+	l.log.Warn(message, "peer", s.peer, "limit", l.limit())
+}
+
+// setState changes the state of s, unless it has been removed. The caller holds mu.
+func (l *connLimiter) setState(s *slot, state connState) {
+	if _, isOpen := l.slots[s]; !isOpen {
 		return
 	}
 	l.changes++
-	l.count(c, -1)
-	c.state = s
-	c.since = l.changes
-	l.count(c, 1)
+	l.count(s, -1)
+	s.state = state
+	s.since = l.changes
+	l.count(s, 1)
 }
 
-// count adds n to the numbers of connections in the state of c. The caller holds mu.
-func (l *connLimiter) count(c *limitedConn, n int) {
-	l.total[c.state] += n
-	c.counts[c.state] += n
+// count adds n to the numbers of slots in the state of s. The caller holds mu.
+func (l *connLimiter) count(s *slot, n int) {
+	l.total[s.state] += n
+	s.counts[s.state] += n
 }
 
-func (l *connLimiter) remove(c *limitedConn) {
+func (l *connLimiter) remove(s *slot) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, isOpen := l.conns[c]; !isOpen {
+	l.forget(s)
+}
+
+// forget removes s, which may be nil or removed already. The caller holds mu.
+func (l *connLimiter) forget(s *slot) {
+	if _, isOpen := l.slots[s]; !isOpen {
 		return
 	}
-	delete(l.conns, c)
-	l.count(c, -1)
-	if *c.counts == (connCounts{}) {
-		delete(l.from, c.from)
+	delete(l.slots, s)
+	l.count(s, -1)
+	if *s.counts == (connCounts{}) {
+		delete(l.from, s.from)
 	}
 }

@@ -106,14 +106,23 @@ func TestHealthChecksAndOperatorsGetIn(t *testing.T) {
 	}
 }
 
-// streams answers /stream with a response that never ends, and takes over the connection of /hijack.
+// streams answers /stream and /events with a response that never ends, and takes over the connection of /hijack.
+// It never answers /poll.
 func streams(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
+	case "/poll":
+		<-r.Context().Done()
+	case "/events":
+		w.Header().Set("Content-Type", "text/event-stream")
+		fallthrough
 	case "/stream":
 		http.NewResponseController(w).Flush()
 		<-r.Context().Done()
 	case "/hijack":
-		conn, _, _ := http.NewResponseController(w).Hijack()
+		conn, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			return
+		}
 		defer conn.Close()
 		io.WriteString(conn, "HTTP/1.1 200 OK\r\n\r\n")
 		io.Copy(io.Discard, conn)
@@ -167,9 +176,9 @@ type remoteConn struct {
 
 func (c remoteConn) RemoteAddr() net.Addr { return c.from }
 
-// Loopback may hold all but the reserve.
+// Loopback may have all streams.
 func TestOneAddressCannotHoldAllConnections(t *testing.T) {
-	const connections, unreserved = 8, 8 - 8/reserveDivisor
+	const connections, unreserved = 8, 8 * 3 / 4
 	for _, c := range []struct {
 		from []string
 		want int
@@ -180,7 +189,7 @@ func TestOneAddressCannotHoldAllConnections(t *testing.T) {
 		{[]string{"127.0.0.1"}, unreserved},
 		{[]string{"::1"}, unreserved},
 	} {
-		for _, path := range []string{"/stream", "/hijack"} {
+		for _, path := range []string{"/events", "/hijack"} {
 			addr := limitedServer(t, http.HandlerFunc(streams), connections, fromHosts(c.from...))
 			statuses := map[int]int{}
 			first := dialRaw(t, addr)
@@ -192,7 +201,7 @@ func TestOneAddressCannotHoldAllConnections(t *testing.T) {
 				t.Errorf("%s from %v: got the statuses %v, want 200 for %d and 429 for the rest", path, c.from, statuses, c.want)
 			}
 			first.Close()
-			for end := time.Now().Add(time.Minute); dialRaw(t, addr).ask(rawRequest("GET /")) != http.StatusOK; {
+			for end := time.Now().Add(time.Minute); dialRaw(t, addr).ask(rawRequest("GET "+path)) != http.StatusOK; {
 				if time.Now().After(end) {
 					t.Fatal("a closed connection makes no room")
 				}
@@ -248,14 +257,14 @@ func TestOnlyUnfinishedHeadersNeedTheBudget(t *testing.T) {
 		"body":         {false, []http.ConnState{http.StateNew, http.StateActive}, 0},
 	} {
 		near, far := net.Pipe()
-		limiter := newConnLimiter(hclog.NewNullLogger(), new(budget.Account), 8)
-		limited, _ := limiter.add(near)
+		limiter := newConnLimiter(hclog.NewNullLogger(), new(budget.Arrivals), limitsFor(8, 0))
+		limited := newLimitedConn(near, limiter)
 		var conn net.Conn = limited
 		if c.isTLS {
 			conn = tls.Server(limited, nil)
 		}
 		for _, s := range c.states {
-			limiter.trackState(conn, s)
+			trackState(conn, s)
 			go far.Write(make([]byte, bytes))
 			if _, err := io.ReadFull(limited, make([]byte, bytes)); err != nil {
 				t.Fatal(err)

@@ -51,7 +51,7 @@ func TestFewDescriptors(t *testing.T) {
 	}
 	for publicAddr, want := range map[string]int{"": 42, "127.0.0.1:0": 21} {
 		a := &agent{log: log, node: node, cfg: config.Agent{PublicAddr: publicAddr}}
-		if got := a.affordableConnections(1000); got != want {
+		if got := a.affordableConnections(1000).total; got != want {
 			t.Errorf("public_addr = %q: got %d connections for each server, want %d", publicAddr, got, want)
 		}
 	}

@@ -8,7 +8,8 @@
 //	agent.go                start, the main loop, reload at SIGHUP, metrics and stop
 //	leave.go                leaving the ring on request or at SIGTERM
 //	http.go                 the HTTP servers: timeouts, TLS and shutdown
-//	connlimit.go            their limit on connections, and who is evicted
+//	connlimit.go, conn.go   their limits on connections and headers, and who is evicted
+//	exchange.go, stream.go  what they do for each request, and for streams
 //	public.go               the application's own routes
 //	tokens.go               the token file and the cluster's keys
 //	systemd.go              readiness and watchdog pings

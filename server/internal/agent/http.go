@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -15,10 +16,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/api"
 	"chainmail/internal/descriptors"
 	"chainmail/internal/pki"
 	"chainmail/internal/watchdog"
+	"chainmail/rpc"
 	"chainmail/transport"
 )
 
@@ -26,33 +29,100 @@ const (
 	headerTimeout   = 5 * time.Second
 	bodyTimeout     = 30 * time.Second
 	responseTimeout = bodyTimeout + api.MaxWait + bodyTimeout // from reading the request header to the end of the response
-	maxHeaderBytes  = 8 << 10
-	httpDrain       = 3 * time.Second // how long a stopping member waits for requests in flight
-	idleGrace       = 500 * time.Millisecond
+	// idleTimeout outlasts the time for which proxies keep a connection, or their next request could meet its
+	// close. That is 60 s for nginx and AWS, and 10 minutes for Google Cloud.
+	idleTimeout    = 15 * time.Minute
+	maxHeaderBytes = 8 << 10
+	// maxHeaderFields bounds the memory of a complete header, which a stream may hold for days.
+	maxHeaderFields = 100
+	// httpDrain is how long a stopping member waits for requests in flight. It outlasts the default timeout of a call.
+	httpDrain = 6 * time.Second
+	idleGrace = 500 * time.Millisecond
 )
 
-// httpServer is an HTTP server with timeouts and a connection limit.
+// httpServer is the server of the API, or of an application's routes. It has timeouts and connection limits,
+// keeps streams alive, and stops without failing a request.
 type httpServer struct {
 	*http.Server
-	callers *connLimiter
+	listener net.Listener
+	callers  *connLimiter
+	running  context.Context // streams end with it
+	// isLeaving reports whether responses should close their connections.
+	isLeaving func() bool
+	measures  *calls.Measures // counts refusals; may be nil
 }
 
-// newHTTPServer returns a server for h, which calls callers.hold for the requests that it protects.
-func (a *agent) newHTTPServer(h http.Handler, callers *connLimiter) *httpServer {
-	return &httpServer{callers: callers, Server: &http.Server{Handler: limitHeaderFields(h),
-		ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: responseTimeout,
-		MaxHeaderBytes: maxHeaderBytes, ConnState: callers.trackState, ConnContext: withConn,
-		BaseContext: func(net.Listener) context.Context { return api.WithBudget(context.Background(), a.budget) },
-		ErrorLog:    a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}}
+// newHTTPServer returns a server for h, which calls hold or holdStream for the requests that it protects.
+// Its streams end with running. The caller may adjust it, and then calls serve.
+func (a *agent) newHTTPServer(running context.Context, l net.Listener, h http.Handler, limits connLimits) *httpServer {
+	callers := newConnLimiter(a.log, &a.budget.HTTPHeaders, limits)
+	return &httpServer{listener: limitedListener{l, callers}, callers: callers, running: running, Server: &http.Server{
+		Handler: h, MaxHeaderBytes: maxHeaderBytes,
+		ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout,
+		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
+	}}
 }
 
-// A server accepts one connection for each memoryPerConnection bytes of limits.memory. Outside the
-// budget, a connection takes up to an eighth of that.
-const memoryPerConnection = 512 << 10
+// serve runs s in the background, until stopHTTP. It wraps the handler and the hooks that s has.
+func (a *agent) serve(s *httpServer, isLeaving func() bool) {
+	s.isLeaving = isLeaving
+	h, connState, connContext := s.Handler, s.ConnState, s.ConnContext
+	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.handle(h, w, r) })
+	s.ConnState = func(conn net.Conn, state http.ConnState) {
+		trackState(conn, state)
+		if connState != nil {
+			connState(conn, state)
+		}
+	}
+	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
+		if connContext != nil {
+			ctx = connContext(ctx, conn)
+		}
+		return withConn(api.WithBudget(ctx, a.budget), conn)
+	}
+	a.serving.Go(func() {
+		if err := s.Serve(s.listener); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+			a.log.Error("http server ended", "error", err)
+		}
+	})
+}
+
+func (s *httpServer) handle(h http.Handler, w http.ResponseWriter, r *http.Request) {
+	fields := 0
+	for _, values := range r.Header {
+		fields += len(values)
+	}
+	if fields > maxHeaderFields {
+		w.Header().Set("Connection", "close")
+		http.Error(w, fmt.Sprintf("the header has more than %d fields", maxHeaderFields), http.StatusRequestHeaderFieldsTooLarge)
+		return
+	}
+	x := newExchange(s, w, r)
+	defer x.finish()
+	h.ServeHTTP(x, x.request)
+	if !x.hasHeader && s.isLeaving() { // net/http answers 200 for the handler
+		w.Header().Set("Connection", "close")
+	}
+}
+
+// refuse answers a request for which there is no slot.
+func (s *httpServer) refuse(w http.ResponseWriter) {
+	s.measures.Refuse("", "", "too many HTTP requests or streams are in progress; raise limits.http_connections and limits.memory")
+	// Otherwise net/http would wait for the body before it answers.
+	w.Header().Set("Connection", "close")
+	api.WriteError(w, fmt.Errorf("too many requests are in progress; try again later: %w", rpc.ErrOverloaded))
+}
+
+// A server accepts one connection for each memoryPerConnection bytes of limits.memory, and beside those one
+// stream for each memoryPerStream bytes. Outside the budget, each takes up to an eighth of that.
+const (
+	memoryPerConnection = 512 << 10
+	memoryPerStream     = 256 << 10
+)
 
 // affordableConnections lowers limits.http_connections to what the file descriptors and limits.memory
 // allow for each server.
-func (a *agent) affordableConnections(wanted int) int {
+func (a *agent) affordableConnections(wanted int) connLimits {
 	share := descriptors.Current().HTTP
 	if a.cfg.PublicAddr != "" {
 		share /= 2
@@ -62,18 +132,27 @@ func (a *agent) affordableConnections(wanted int) int {
 			"limit", descriptors.Limit(), "http_connections", share)
 		wanted = share
 	}
-	if memory := cmp.Or(a.node.Admin().Limits().Memory, watchdog.ProgramLimit()); memory > 0 {
-		return min(wanted, int(memory/memoryPerConnection))
-	}
-	return wanted
+	return limitsFor(wanted, cmp.Or(a.node.Admin().Limits().Memory, watchdog.ProgramLimit()))
 }
 
-// stop shuts the server down gracefully. Idle connections stay open for up to idleGrace, because a
-// request may already be on its way. Then it waits up to httpDrain for running requests.
-func (s *httpServer) stop() {
-	for end := time.Now().Add(idleGrace); s.callers.open() > 0 && time.Now().Before(end); {
-		time.Sleep(idleGrace / 50)
+// limitsFor divides the connections of a server. memory is the limit in bytes, or 0 for none.
+func limitsFor(connections int, memory int64) connLimits {
+	// Streams leave the reserve, and as much again for requests.
+	l := connLimits{total: connections, requests: connections, streams: connections - 2*max(connections/reserveDivisor, 1)}
+	if memory > 0 {
+		l.requests = min(l.requests, int(memory/memoryPerConnection))
+		l.streams = min(l.streams, int(memory/memoryPerStream))
 	}
+	return l
+}
+
+// stop shuts the server down gracefully; its responses close their connections by now. Shutdown alone would
+// drop the requests that are on their way. So idle connections, and then the last new ones, get up to
+// idleGrace to send one. Then it waits up to httpDrain for running requests.
+func (s *httpServer) stop() {
+	s.awaitCallers(func(c connCounts) bool { return c == connCounts{} })
+	s.listener.Close()
+	s.awaitCallers(func(c connCounts) bool { return c[connNew] == 0 })
 	ctx, done := context.WithTimeout(context.Background(), httpDrain)
 	defer done()
 	if s.Shutdown(ctx) != nil {
@@ -81,19 +160,17 @@ func (s *httpServer) stop() {
 	}
 }
 
-// serve runs s in the background, until stopHTTP.
-func (a *agent) serve(s *httpServer, l net.Listener) {
-	a.serving.Go(func() {
-		if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			a.log.Error("http server ended", "error", err)
-		}
-	})
+func (s *httpServer) awaitCallers(haveLeft func(connCounts) bool) {
+	for end := time.Now().Add(idleGrace); !haveLeft(s.callers.counts()) && time.Now().Before(end); {
+		time.Sleep(idleGrace / 50)
+	}
 }
 
-// stopHTTP stops the HTTP servers. First, every response of the API starts to close its connection.
+// stopHTTP stops the HTTP servers. First, streams end, and every response starts to close its connection.
 func (a *agent) stopHTTP() {
 	a.stopOnce.Do(func() {
 		a.api.Close()
+		a.endApplication()
 		if a.public != nil {
 			a.serving.Go(a.public.stop)
 		}

@@ -6,13 +6,15 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
 
+	"chainmail"
 	"chainmail/internal/budget"
+	"chainmail/internal/test/testenv"
+	"chainmail/server/httpapi"
 )
 
 // limitedServer serves h as an agent serves the routes of an application. wrap may replace its listener.
@@ -25,13 +27,21 @@ func limitedServer(t *testing.T, h http.Handler, connections int, wrap func(net.
 	if wrap != nil {
 		l = wrap(l)
 	}
+	serveOn(t, l, h, connections)
+	return addr
+}
+
+// serveOn serves h over HTTP/1 and HTTP/2. Its headers have the memory of four long ones.
+func serveOn(t *testing.T, l net.Listener, h http.Handler, connections int) {
 	a := &agent{log: hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard})}
 	a.budget = new(budget.Budget)
-	callers := newConnLimiter(a.log, &a.budget.HTTPHeaders, connections)
-	s := a.newHTTPServer(withHold(callers, nil, h), callers)
-	a.serve(s, limitedListener{l, callers})
+	a.budget.HTTPHeaders.SetLimit(4 * maxHeaderBytes * headerBlowUp)
+	s := a.newHTTPServer(t.Context(), l, holdingAll(h), limitsFor(connections, 0))
+	s.Protocols = new(http.Protocols)
+	s.Protocols.SetHTTP1(true)
+	s.Protocols.SetUnencryptedHTTP2(true)
+	a.serve(s, func() bool { return false })
 	t.Cleanup(func() { s.Close(); a.serving.Wait() })
-	return addr
 }
 
 func TestLongHeadersAreRefused(t *testing.T) {
@@ -64,18 +74,125 @@ func TestAdvertisedAddr(t *testing.T) {
 	}
 }
 
-func TestEventStreamOfApplicationEndsWithMember(t *testing.T) {
-	running, stop := context.WithCancel(t.Context())
-	routes := http.NewServeMux()
-	routes.HandleFunc("/live", func(_ http.ResponseWriter, r *http.Request) { stop(); <-r.Context().Done() })
-	routes.HandleFunc("/order", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Context().Err()) })
-	h := withStreamsUntil(running, routes)
-	r := httptest.NewRequest("GET", "/live", nil)
-	r.Header.Set("Accept", "text/event-stream")
-	h.ServeHTTP(httptest.NewRecorder(), r)
+// testRoutes adds routes that know nothing of Chainmail, and one that calls it.
+func testRoutes(_ context.Context, node *chainmail.Node, mux *http.ServeMux) error {
+	mux.HandleFunc("/", streams)
+	mux.Handle("POST /put", httpapi.JSON(func(r *http.Request, q struct{ Value string }) (string, error) {
+		return node.KV().Put(r.Context(), "k", []byte(q.Value))
+	}))
+	return nil
+}
 
-	w := httptest.NewRecorder()
-	if h.ServeHTTP(w, httptest.NewRequest("GET", "/order", nil)); w.Body.String() != "<nil>" {
-		t.Errorf("got the context error %s for another request, want none", w.Body)
+// port is one of the two servers of an agent, with its routes for a write and for an event stream.
+type port struct{ addr, put, stream string }
+
+// onBothPorts runs f for each server of an agent of its own, which has the given lines of configuration.
+func onBothPorts(t *testing.T, lines string, f func(*testing.T, *testAgent, port)) {
+	t.Run("api", func(t *testing.T) {
+		a := startAgent(t, lines, Program{})
+		f(t, a, port{a.addr, "POST /v1/actors/kv/k/put", "GET /v1/watch/kv/k"})
+	})
+	t.Run("public", func(t *testing.T) {
+		a := startAgent(t, lines, Program{Setup: testRoutes})
+		f(t, a, port{a.publicAddr, "POST /put", "GET /events"})
+	})
+}
+
+// putRequest returns a request that writes a value of the given size.
+func (p port) putRequest(bytes int, headers ...string) string {
+	body := `{"value":"` + strings.Repeat("x", bytes) + `"}`
+	return rawRequest(p.put, append(headers, fmt.Sprint("Content-Length: ", len(body)))...) + body
+}
+
+func TestStalledCallersKeepNobodyOut(t *testing.T) {
+	testenv.SkipIfShort(t)
+	onBothPorts(t, "limits {\n memory = \"256MiB\"\n}", func(t *testing.T, a *testAgent, p port) {
+		cookie := "Cookie: " + strings.Repeat("c", 5000)
+		upload := rawRequest(p.put, "Content-Length: 1000000", "Expect: 100-continue")
+		stalls := []string{
+			"",
+			strings.TrimSuffix(rawRequest("GET /livez", cookie), "\r\n"),
+			rawRequest("GET /ui/console.css", "Content-Length: 250000"),
+			upload,
+		}
+		for i := range 1000 {
+			// Wait where that is possible, or the requests would be a burst, and not stalled yet.
+			if c, sent := dialRaw(t, p.addr), stalls[i%len(stalls)]; sent == upload {
+				c.ask(sent)
+			} else {
+				io.WriteString(c, sent)
+			}
+		}
+		for i := range 100 {
+			c := dialRaw(t, p.addr)
+			c.ask(upload)
+			io.WriteString(c, `{"value":"`+strings.Repeat("x", i*1000))
+		}
+		for range 2 {
+			if got := dialRaw(t, p.addr).ask(p.putRequest(1<<20-100, cookie)); got != http.StatusOK {
+				t.Errorf("a put: got the status %d, want 200", got)
+			}
+			if got := dialRaw(t, a.addr).ask(rawRequest("GET /livez")); got != http.StatusOK {
+				t.Errorf("a health check: got the status %d, want 200", got)
+			}
+		}
+	})
+}
+
+func TestListenersLeaveRoomForWriters(t *testing.T) {
+	const connections = 16
+	onBothPorts(t, fmt.Sprintf("limits {\n http_connections = %d\n}", connections), func(t *testing.T, _ *testAgent, p port) {
+		listeners := 0
+		for i := range 2 * connections {
+			accept := []string{"Accept: text/event-stream", "Accept: */*"}[i%2]
+			if dialRaw(t, p.addr).ask(rawRequest(p.stream, accept)) == http.StatusOK {
+				listeners++
+			}
+		}
+		if got := dialRaw(t, p.addr).ask(p.putRequest(1)); got != http.StatusOK || listeners != connections*3/4 {
+			t.Errorf("got the status %d beside %d listeners, want 200 beside %d", got, listeners, connections*3/4)
+		}
+	})
+}
+
+func TestStopFailsNoRequest(t *testing.T) {
+	onBothPorts(t, "", func(t *testing.T, a *testAgent, p port) {
+		listener := dialRaw(t, p.addr)
+		io.WriteString(listener, rawRequest(p.stream))
+		stream, err := http.ReadResponse(listener.responses, nil)
+		if err != nil || stream.Header.Get("X-Accel-Buffering") != "no" {
+			t.Fatalf("got %v, %v, want a stream that nginx does not buffer", stream, err)
+		}
+		// This request begins before the stop, and ends after it.
+		slow, request := dialRaw(t, p.addr), p.putRequest(1, "Expect: 100-continue")
+		header, body, _ := strings.Cut(request, "{")
+		if got := slow.ask(header); got != http.StatusContinue {
+			t.Fatalf("got the status %d, want 100", got)
+		}
+		a.onRemoved()
+		if _, err := io.Copy(io.Discard, stream.Body); err != nil {
+			t.Errorf("the stream has ended with %v, want its regular end", err)
+		}
+		io.WriteString(slow, "{"+body)
+		if resp, err := http.ReadResponse(slow.responses, nil); err != nil || resp.StatusCode != http.StatusOK || !resp.Close {
+			t.Errorf("got %v, %v, want 200 with Connection: close", resp, err)
+		}
+	})
+}
+
+func TestApplicationAdjustsItsServer(t *testing.T) {
+	type key struct{}
+	a := startAgent(t, "", Program{Setup: testRoutes, ConfigureHTTP: func(s *http.Server) {
+		s.MaxHeaderBytes = 8 * maxHeaderBytes
+		s.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
+			return context.WithValue(ctx, key{}, http.StatusTeapot)
+		}
+		s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(r.Context().Value(key{}).(int)) })
+	}})
+	request := rawRequest("GET /", "Long: "+strings.Repeat("x", 4*maxHeaderBytes))
+	for addr, want := range map[string]int{a.publicAddr: http.StatusTeapot, a.addr: http.StatusRequestHeaderFieldsTooLarge} {
+		if got := dialRaw(t, addr).ask(request); got != want {
+			t.Errorf("got the status %d, want %d", got, want)
+		}
 	}
 }

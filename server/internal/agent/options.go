@@ -35,6 +35,8 @@ type Program struct {
 	Configure func(*chainmail.Config) error
 	Setup     func(context.Context, *chainmail.Node, *http.ServeMux) error
 	OnReady   func(context.Context, actor.Asker) error
+
+	ConfigureHTTP func(*http.Server)
 }
 
 // Validate checks a configuration against the binary's actor types, and that the files it names are

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"strings"
 
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/member"
 )
 
-// setUpApplication calls Program.Setup, and serves its routes at public_addr. They share neither a
+// setUpApplication calls Program.Setup, and makes the server for its routes. They share neither a
 // port nor a connection limit with the API. So a proxy in front of them cannot expose the API, and
 // their callers cannot lock operators out.
 func (a *agent) setUpApplication(ctx context.Context) error {
@@ -34,36 +32,35 @@ func (a *agent) setUpApplication(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("public_addr: %v; choose another address", err) // not %w: startHint names other ports
 	}
-	callers := newConnLimiter(a.log, &a.budget.HTTPHeaders, a.affordableConnections(a.cfg.HTTPConnections))
-	measures := member.Of(a.node).Caller.Measures
-	a.public = a.newHTTPServer(withHold(callers, measures, withStreamsUntil(ctx, routes)), callers)
-	a.serve(a.public, limitedListener{l, callers})
-	a.log.Info("routes of the application are served", "http", l.Addr().String())
+	s := a.newHTTPServer(ctx, l, routes, a.affordableConnections(a.cfg.HTTPConnections))
+	if a.program.ConfigureHTTP != nil {
+		a.program.ConfigureHTTP(s.Server)
+	}
+	// To ignore these would serve at another address, without encryption, or http.DefaultServeMux.
+	if s.Addr != "" || s.TLSConfig != nil || s.Handler == nil {
+		l.Close()
+		return errors.New("ConfigureHTTP must keep a Handler, and set neither Addr nor TLSConfig; " +
+			"set public_addr, and put a proxy in front of it for TLS")
+	}
+	s.Handler = holdingAll(s.Handler)
+	s.measures = member.Of(a.node).Caller.Measures
+	a.public = s
 	return nil
 }
 
-// withHold protects the requests of h from eviction, and refuses those beyond the limits of callers.
-// It records refusals in measures, which may be nil.
-func withHold(callers *connLimiter, measures *calls.Measures, h http.Handler) http.Handler {
+// holdingAll protects the requests of h from eviction, and refuses those beyond the limits of their server.
+func holdingAll(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !callers.hold(r) {
-			measures.Refuse("", "", "too many HTTP requests are in progress at public_addr; raise limits.http_connections")
-			http.Error(w, "too many requests are in progress; try again later", http.StatusTooManyRequests)
-			return
+		x, admit := exchangeOf(r), hold
+		if isEventStream(r.Header.Get("Accept")) { // its handler may wait for the first event before it answers
+			x.endAtStop()
+			if r.Method == http.MethodGet {
+				admit = holdStream
+			}
 		}
-		h.ServeHTTP(w, r)
-	})
-}
-
-// withStreamsUntil cancels the event streams of h when running ends, because they would delay the
-// shutdown.
-func withStreamsUntil(running context.Context, h http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.Contains(r.Header.Get("Accept"), "text/event-stream") {
-			ctx, cancel := context.WithCancel(r.Context())
-			defer cancel()
-			defer context.AfterFunc(running, cancel)()
-			r = r.WithContext(ctx)
+		if !admit(r) {
+			x.server.refuse(w)
+			return
 		}
 		h.ServeHTTP(w, r)
 	})

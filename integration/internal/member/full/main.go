@@ -1,5 +1,6 @@
 // Command full is a member for the test that fills the whole memory budget. After SIGUSR1, it fills the mailboxes
-// with its own messages. It holds ballast for the accounts that no caller can keep full.
+// with its own messages. It holds ballast for the accounts that no caller can keep full. Its own routes are
+// for the test of stalled callers.
 package main
 
 import (
@@ -20,6 +21,7 @@ import (
 	"chainmail/internal/budget"
 	"chainmail/internal/member"
 	"chainmail/server"
+	"chainmail/server/httpapi"
 )
 
 var slow = actor.NewType("slow", actor.Options[struct{}]{})
@@ -31,10 +33,23 @@ var hang = actor.Handle(slow, "hang", func(ctx context.Context, _ *struct{}, _ [
 
 var ballast [][]byte
 
-func setup(ctx context.Context, n *chainmail.Node, _ *http.ServeMux) error {
+var measure = actor.Handle(slow, "measure", func(_ context.Context, _ *struct{}, m map[string]string) (int, error) {
+	return len(m["value"]), nil
+})
+
+// silentEvents is an event stream that knows nothing of Chainmail.
+func silentEvents(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "text/event-stream")
+	http.NewResponseController(w).Flush()
+	<-r.Context().Done()
+}
+
+func setup(ctx context.Context, n *chainmail.Node, routes *http.ServeMux) error {
+	routes.Handle("POST /measure/{key}", httpapi.Method(n, measure))
+	routes.HandleFunc("GET /events", silentEvents)
 	b := member.Of(n).Budget
 	for _, a := range []*budget.Account{&b.Replication, &b.Transfers, &b.Parked, &b.ColdWrites, &b.Outcomes, &b.Changes,
-		&b.ApplicationRequests} {
+		&b.ApplicationRequests.Account} {
 		ballast = append(ballast, bytes.Repeat([]byte{1}, a.Share())) // zeros would not be resident
 	}
 	begin := make(chan os.Signal, 1)
