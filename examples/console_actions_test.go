@@ -190,7 +190,7 @@ func newProxy(t *testing.T, console string) *proxy {
 		}
 	})))
 	t.Cleanup(s.Close)
-	p.console = s.URL + "/proxy/ui/"
+	p.console = s.URL + "/proxy/ui" // the redirect to ui/ must keep the prefix
 	return p
 }
 

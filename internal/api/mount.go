@@ -46,8 +46,12 @@ func withLeadingSlash(r *http.Request) *http.Request {
 // the mount prefix.
 func redirectToCanonical(w http.ResponseWriter, r *http.Request) bool {
 	given := r.URL.EscapedPath()
+	if given == "/ui" {
+		redirectToConsole(w, r)
+		return true
+	}
 	clean := path.Clean(given)
-	if strings.HasSuffix(given, "/") && clean != "/" || clean == "/ui" {
+	if strings.HasSuffix(given, "/") && clean != "/" {
 		clean += "/"
 	}
 	if clean == given || r.Method == http.MethodConnect || !strings.HasPrefix(given, "/") {

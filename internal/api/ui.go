@@ -29,9 +29,7 @@ func (s *Server) ui(w http.ResponseWriter, r *http.Request) error {
 	}
 	data, err := consoleFiles.ReadFile(name)
 	if err != nil {
-		// The location is relative, because a proxy may have removed a prefix. http.Redirect would resolve it.
-		w.Header().Set("Location", strings.Repeat("../", strings.Count(r.URL.EscapedPath(), "/")-1)+"ui/")
-		w.WriteHeader(http.StatusTemporaryRedirect)
+		redirectToConsole(w, r)
 		return nil
 	}
 	h := w.Header()
@@ -42,4 +40,11 @@ func (s *Server) ui(w http.ResponseWriter, r *http.Request) error {
 	h.Set("Cache-Control", "no-cache")
 	w.Write(data)
 	return nil
+}
+
+// redirectToConsole sends a relative location, because a proxy may have removed a prefix from the path.
+// http.Redirect would make it absolute.
+func redirectToConsole(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Location", strings.Repeat("../", strings.Count(r.URL.EscapedPath(), "/")-1)+"ui/")
+	w.WriteHeader(http.StatusTemporaryRedirect)
 }

@@ -31,11 +31,11 @@ import { Dialog, html, Problem, Time, useState } from "./components.js";
  * @property {import("./api.js").Failure} [error]
  */
 
-const unsettledItem = "chainmail-unsettled " + location.pathname; // a proxy may serve several clusters
+const unsettledItem = `chainmail-unsettled ${location.pathname}`; // a proxy may serve several clusters
 const keyRetentionMs = 24 * 3600e3; // how long an actor remembers an idempotency key, by default
 
 /** @type {(request: Request) => string} */
-const identityOf = ({ path, body = "" }) => path + " " + body.trim();
+const identityOf = ({ path, body = "" }) => `${path} ${body.trim()}`;
 
 /** @type {Map<string, Action>} the actions that were sent and have no known outcome, by identityOf */
 const unsettled = new Map(JSON.parse(sessionStorage.getItem(unsettledItem)));

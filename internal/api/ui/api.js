@@ -1,6 +1,6 @@
 // Requests to the HTTP API, and the URLs of keys.
 
-const { useEffect, useState } = preactHooks;
+const { useEffect, useState } = globalThis.preactHooks;
 
 const tokenItem = "chainmail-token"; // in the session's storage, which ends with the tab
 const timeoutMs = 15000;
@@ -26,7 +26,7 @@ export const setToken = token => sessionStorage.setItem(tokenItem, token);
  * asHeader returns the UTF-8 bytes of a text. fetch would refuse other characters than Latin-1, and control characters.
  * @param {string} text
  */
-const asHeader = text => String.fromCharCode(...new TextEncoder().encode(text.replace(/[\0-\x1f\x7f]/g, encodeURIComponent)));
+const asHeader = text => String.fromCharCode(...new TextEncoder().encode(text.replace(/\p{Cc}/gu, encodeURIComponent)));
 
 /**
  * request sends a request to the API, which is beside the console under whatever prefix. It throws a Failure.
@@ -106,7 +106,9 @@ async function readEvents(response, limit) {
 const reloaders = new Set(); // has a function for each useLoad on the page
 
 /** reload makes all parts of the page load their data again. */
-export const reload = () => reloaders.forEach(reloadPart => reloadPart());
+export function reload() {
+  for (const reloadPart of reloaders) reloadPart();
+}
 
 // useLoad returns { data, error } for load(path). After each answer, intervalOf(data) may return the
 // milliseconds until the next request. A transient error is retried, and keeps the last data.
@@ -159,7 +161,7 @@ const invisible = /(?! )[\p{C}\p{Z}]/gu;
 export function showKey(encoded) {
   try {
     const key = decodeURIComponent(encoded);
-    if (!/^$|^[ "]| $|  /.test(key) && key.search(invisible) < 0) return key;
+    if (!/^$|^[ "]| $| {2}/.test(key) && key.search(invisible) < 0) return key;
     return JSON.stringify(key).replace(invisible, c => `\\u{${c.codePointAt().toString(16)}}`);
   } catch {
     return encoded + " (not UTF-8)";

@@ -3,8 +3,8 @@
 import { encodeKey, reload, showKey } from "./api.js";
 import { truncate } from "./format.js";
 
-export const html = htm.bind(preact.h);
-export const { useLayoutEffect, useRef, useState } = preactHooks;
+export const html = globalThis.htm.bind(globalThis.preact.h);
+export const { useLayoutEffect, useRef, useState } = globalThis.preactHooks;
 
 // pageURL returns the URL of a page about a type, or about one of its keys.
 export const pageURL = (section, type, name) =>

@@ -69,11 +69,12 @@ function Outage({ error, overview }) {
     return html`<${Health} text=${getToken() ? "The token is not valid" : "A token is needed"} />
       <${Problem} id="problem" error=${{ message: error.message, hint }} />`;
   }
-  if (!error.isUnreachable) {
-    return html`<${Health} level=${error.status !== 403 && "bad"} text=${error.status === 403 ? "You may not see this" : "There is no overview"} />
+  const hasLeft = overview && isDeparting(overview); // other errors than transient ones leave no overview
+  if (!error.isUnreachable && !hasLeft) {
+    const isForbidden = error.status === 403;
+    return html`<${Health} level=${!isForbidden && "bad"} text=${isForbidden ? "You may not see this" : "There is no overview"} />
       <${Problem} id="problem" error=${error} />`;
   }
-  const hasLeft = overview && isDeparting(overview);
   return html`
     <${Health} level=${hasLeft ? "warning" : "bad"}
       text=${hasLeft ? `Member ${overview.status.member} was leaving, and has stopped` : "This member does not answer"} />
@@ -102,4 +103,4 @@ const Footer = ({ status, right }) => html`<footer>
   ${` program ${status.program_version || "unknown"}. You have the right ${right}.`}
 </footer>`;
 
-preact.render(html`<${Console} />`, document.body);
+globalThis.preact.render(html`<${Console} />`, document.body);
