@@ -86,7 +86,13 @@ func (f *failStopFS) create(name string, op func() (vfs.File, error)) (vfs.File,
 }
 
 func (f *failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return f.create(name, func() (vfs.File, error) { return f.FS.Create(name, c) })
+	file, err := f.create(name, func() (vfs.File, error) { return f.FS.Create(name, c) })
+	// Pebble syncs the directory only once for a new manifest and for the marker that names it. A power
+	// failure could keep the marker alone, and the database would not open again.
+	if err == nil && strings.HasPrefix(f.PathBase(name), "MANIFEST-") {
+		err = f.change(name, func() error { return dirFS{f.FS}.SyncDir(f.PathDir(name)) })
+	}
+	return file, err
 }
 
 func (f *failStopFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {

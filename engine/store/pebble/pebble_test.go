@@ -262,6 +262,33 @@ func TestPowerFailure(t *testing.T) {
 	}
 }
 
+// Each start writes a new manifest, and then a marker that names it. A power failure may keep any of the
+// directory's entries that are not synced.
+func TestPowerFailureAfterNewMarker(t *testing.T) {
+	disk, r := vfs.NewCrashableMem(), rand.New(rand.NewPCG(testenv.Seed(t), 1))
+	var crashes []*vfs.MemFS
+	var mu sync.Mutex // guards r, crashes and isAfterMarker
+	isAfterMarker := false
+	p := &place{dir: "copies", files: errorfs.Wrap(lockedReuse{disk, &mu}, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		mu.Lock()
+		defer mu.Unlock()
+		for i := 0; isAfterMarker && i < 16; i++ {
+			crashes = append(crashes, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: r}))
+		}
+		isAfterMarker = op.Kind == errorfs.OpCreate && strings.Contains(op.Path, "marker.manifest")
+		return nil
+	}))}
+	for range 2 {
+		check(t, p.must(t).Close())
+	}
+	if len(crashes) == 0 {
+		t.Fatal("got no new marker")
+	}
+	for _, crashed := range crashes {
+		check(t, (&place{dir: "copies", files: crashed}).must(t).Close())
+	}
+}
+
 // lockedReuse holds mu during ReuseForWrite. In a MemFS, that takes a read lock twice, so it deadlocks if
 // CrashClone is called in between.
 type lockedReuse struct {
