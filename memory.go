@@ -85,8 +85,8 @@ func spareMemory(limit int64) int {
 // setBudget gives the accounts of b their limits. memory is the limit of the process in bytes, or 0 for none.
 // It returns the size of the pool.
 func setBudget(b *budget.Budget, l Limits, memory int64) (poolBytes int) {
-	b.MaxMessage.Store(int64(l.State))
-	b.Memory.Store(memory)
+	b.HTTPRequests.MaxMessage.Store(int64(l.State))
+	b.HTTPRequests.Memory.Store(memory)
 	spare := spareMemory(memory)
 	fixed, borrowing := shares(b, l)
 	for _, s := range slices.Concat(fixed, borrowing) {

@@ -28,8 +28,7 @@ func TestEachAccountHasAShare(t *testing.T) {
 	b := new(budget.Budget)
 	setBudget(b, DefaultLimits(), 0)
 	for field, account := range reflect.ValueOf(b).Elem().Fields() {
-		a, isAccount := account.Addr().Interface().(interface{ Limit() int })
-		if isAccount && a.Limit() == new(budget.Account).Limit() {
+		if account.Addr().Interface().(interface{ Limit() int }).Limit() == new(budget.Account).Limit() {
 			t.Errorf("the account %s has no limit", field.Name)
 		}
 	}

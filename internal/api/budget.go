@@ -25,8 +25,8 @@ const (
 // of its bytes is escaped, as in \u0001, unless the member has too little memory to decode that.
 func maxMessageBody(b *budget.Budget) int64 {
 	const escapeBytes, envelopeBytes, memoryDivisor = 6, 64 << 10, 8
-	bytes := escapeBytes*cmp.Or(b.MaxMessage.Load(), protocol.DefaultState) + envelopeBytes
-	if memory := b.Memory.Load(); memory > 0 {
+	bytes := escapeBytes*cmp.Or(b.HTTPRequests.MaxMessage.Load(), protocol.DefaultState) + envelopeBytes
+	if memory := b.HTTPRequests.Memory.Load(); memory > 0 {
 		bytes = min(bytes, memory/memoryDivisor)
 	}
 	return max(bytes, maxBody)

@@ -174,7 +174,7 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	if isCall {
 		maxBytes = maxMessageBody(s.long.budget)
 	}
-	body := meterBody(w, r, &s.long.budget.HTTPRequests, maxBytes)
+	body := meterBody(w, r, &s.long.budget.HTTPRequests.Arrivals, maxBytes)
 	defer body.release()
 	if to.isBlocking {
 		// A blocking query first waits until the revision of the placement exceeds ?index=.

@@ -30,16 +30,20 @@ type Budget struct {
 
 	ClientRequests Account  // from their first byte until they have run
 	ClientAnswers  Account  // until they are sent
-	HTTPRequests   Arrivals // the bodies of requests to the API
+	HTTPRequests   Bodies   // the bodies of requests to the API
 	HTTPWatchers   Account  // the keys that the watchers of prefixes remember
 	HTTPHeaders    Arrivals // long headers that have not arrived completely
 	HTTPAnswers    Answers  // responses that wait for their readers
 	// ApplicationRequests counts the bodies of requests to an application's routes. It is apart from
 	// HTTPRequests, which callers without a token must not be able to fill.
 	ApplicationRequests Arrivals
+}
 
+// Bodies is the account for the bodies of the API. It also has the settings that limit a body with a message.
+type Bodies struct {
+	Arrivals
 	MaxMessage atomic.Int64 // limits.max_message, or 0 for its default
-	Memory     atomic.Int64 // the limit that the accounts share, or 0 for none
+	Memory     atomic.Int64 // the limit that all accounts share, or 0 for none
 }
 
 // Answers is an account that knows its large holders, so that a new answer can take the memory of
