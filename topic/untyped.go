@@ -13,6 +13,7 @@ import (
 	"chainmail/actor"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/schema"
 	"chainmail/rpc"
 )
@@ -45,8 +46,7 @@ func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Rec
 	var decodeErr error
 	for i, r := range records {
 		typed = append(typed, Record[T]{Key: r.Key})
-		in := json.NewDecoder(bytes.NewReader(r.Value))
-		in.DisallowUnknownFields()
+		in := codec.NewJSONReader(bytes.NewReader(r.Value))
 		err := cmp.Or(schema.CheckPresent(r.Value, reflect.TypeFor[T]()), in.Decode(&typed[i].Value))
 		if err != nil && decodeErr == nil {
 			decodeErr = protocol.Errorf(protocol.AppBadBody, "topic %s: the value of record %d: %v",

@@ -16,8 +16,10 @@ import (
 	"time"
 
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/schema"
 	"chainmail/internal/budget"
+	"chainmail/internal/textio"
 )
 
 // reply sends v as a JSON response, with memory of b.
@@ -56,8 +58,7 @@ func readBody(r *http.Request, v any) error { return readBodyAs(r, v, reflect.Ty
 // readBodyAs parses a JSON request body into v, and rejects unknown fields. Its error messages
 // describe the expected body by the type in the last argument, which may differ from that of v.
 func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
-	d := json.NewDecoder(&valueCounter{Reader: r.Body})
-	d.DisallowUnknownFields()
+	d := codec.NewJSONReader(&valueCounter{Reader: textio.NewReader(r.Body, "")})
 	err := decodePresent(d, v, shown)
 	hasValue := err == nil
 	if hasValue { // the end of the body can fail in the same ways as its value
@@ -84,7 +85,7 @@ func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
 
 // decodePresent decodes the next JSON value into v, and fails if that would leave a t without a
 // value. It makes no copy of the text, which may be large.
-func decodePresent(d *json.Decoder, v any, t reflect.Type) error {
+func decodePresent(d codec.JSONReader, v any, t reflect.Type) error {
 	indirect := reflect.New(reflect.TypeOf(v)) // null sets the pointer in it to nil
 	indirect.Elem().Set(reflect.ValueOf(v))
 	err := d.Decode(indirect.Interface())
@@ -117,13 +118,13 @@ func durationParam(r *http.Request, name string, fallback time.Duration) (time.D
 }
 
 func uncappedDurationParam(r *http.Request, name string, fallback time.Duration) (time.Duration, error) {
-	text := r.URL.Query().Get(name)
-	if text == "" {
+	value := r.URL.Query().Get(name)
+	if value == "" {
 		return fallback, nil
 	}
-	d, err := time.ParseDuration(text)
+	d, err := textio.ParseDuration(value)
 	if err != nil || d <= 0 {
-		return 0, problem("bad-request", "%s=%q is not a duration above 0", name, text)
+		return 0, problem("bad-request", "%s=%q is not a duration above 0", name, value)
 	}
 	return d, nil
 }

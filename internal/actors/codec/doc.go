@@ -14,6 +14,7 @@
 //	outline.go          where the encoding of a type has fields, and which of them are set
 //	syntax.go           takes CBOR and JSON apart without decoding them
 //	json.go             JSON for people, and for callers that are not Go programs
+//	jsonreader.go       reads their JSON without changing it
 //	fields.go           questions about Go types that depend on no codec
 //
 // These keep a state the same in memory as in its pages:

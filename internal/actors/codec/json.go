@@ -17,14 +17,12 @@ import (
 	"chainmail/internal/actors/schema"
 )
 
-// ReadJSON decodes JSON. It refuses unknown fields, because a misspelt field would be lost
-// silently.
+// ReadJSON decodes one JSON value, by the rules of JSONReader.
 func ReadJSON(raw []byte, v any) error {
 	if m, ok := unmarshalTarget(v).(proto.Message); ok {
 		return protojson.Unmarshal(raw, m)
 	}
-	r := json.NewDecoder(bytes.NewReader(raw))
-	r.DisallowUnknownFields()
+	r := NewJSONReader(bytes.NewReader(raw))
 	if err := r.Decode(v); err != nil {
 		return schema.Explain(err, reflect.TypeOf(v).Elem())
 	}
