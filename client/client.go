@@ -51,8 +51,8 @@ type Config struct {
 // CLUSTER_CLUSTER_NAME sets ClusterName. All other fields are zero.
 func ConfigFromEnv() Config {
 	return Config{
-		Members:     strings.Split(cmp.Or(os.Getenv("CLUSTER_MEMBERS"), "127.0.0.1:8621"), ","),
-		Token:       os.Getenv("CLUSTER_TOKEN"),
+		Members:     strings.Fields(strings.ReplaceAll(cmp.Or(os.Getenv("CLUSTER_MEMBERS"), "127.0.0.1:8621"), ",", " ")),
+		Token:       strings.TrimSpace(os.Getenv("CLUSTER_TOKEN")),
 		ClusterName: os.Getenv("CLUSTER_CLUSTER_NAME"),
 		TLS: TLS{
 			CAFile: os.Getenv("CLUSTER_CA_FILE"), CertFile: os.Getenv("CLUSTER_CERT_FILE"), KeyFile: os.Getenv("CLUSTER_KEY_FILE"),

@@ -133,9 +133,14 @@ func TestReadRevoked(t *testing.T) {
 		"":                                     "",
 		"# nobody\n\n":                         "",
 		"member m4 # stolen\nserial 0A:ff\r\n": "",
-		"member\n":                             "line 1",
-		"member m1\nserial xyz\n":              "line 2",
-		"m4\n":                                 "line 1",
+		"\ufeff# stolen\rmember m4 #\rserial aff": "",
+		"member m8,m9\n":          "line 1",
+		"member \"m8\"\n":         "line 1",
+		"member member/m8\n":      "line 1",
+		"member m\xe4\n":          ":1: the text is not valid UTF-8",
+		"member\n":                "line 1",
+		"member m1\nserial xyz\n": "line 2",
+		"m4\n":                    "line 1",
 	} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

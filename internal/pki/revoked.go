@@ -1,12 +1,12 @@
 package pki
 
 import (
-	"bytes"
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"math/big"
-	"os"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/internal/syncx"
+	"chainmail/internal/textio"
 	"chainmail/transport"
 )
 
@@ -28,7 +29,7 @@ type Revoked struct {
 
 // revoked is the parsed content of the revocation file.
 type revoked struct {
-	text    []byte
+	text    string
 	members map[string]bool
 	serials map[string]bool // hexadecimal
 }
@@ -43,16 +44,23 @@ func ReadRevoked(path string, set *Set, log hclog.Logger) (*Revoked, error) {
 	return r, err
 }
 
+// notAnID matches a list, a pattern, a certificate's name, or an ID in quotes or with invisible characters.
+// It would revoke nobody.
+var notAnID = regexp.MustCompile(`[,;/=*"'<>\pC]`)
+
 func (r *Revoked) read() (*revoked, error) {
 	if r.path == "" {
 		return &revoked{}, nil
 	}
-	b, err := os.ReadFile(r.path)
+	content, err := textio.ReadFile(r.path)
+	if errors.As(err, new(*textio.Error)) {
+		return nil, fmt.Errorf("tls.revoked_file: %w", err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("tls.revoked_file: %w; the file may be empty, but it has to be there", err)
 	}
-	l := &revoked{text: b, members: map[string]bool{}, serials: map[string]bool{}}
-	for i, line := range strings.Split(string(b), "\n") {
+	l := &revoked{text: content, members: map[string]bool{}, serials: map[string]bool{}}
+	for i, line := range strings.Split(content, "\n") {
 		line, _, _ = strings.Cut(line, "#")
 		f := strings.Fields(line)
 		if len(f) == 0 {
@@ -63,12 +71,12 @@ func (r *Revoked) read() (*revoked, error) {
 			serial, number = serial.SetString(strings.ReplaceAll(f[1], ":", ""), 16)
 		}
 		switch {
-		case len(f) == 2 && f[0] == "member":
+		case len(f) == 2 && f[0] == "member" && !notAnID.MatchString(f[1]):
 			l.members[f[1]] = true
-		case number && f[0] == "serial":
+		case number && f[0] == "serial" && serial.Sign() >= 0:
 			l.serials[serial.Text(16)] = true // as Check formats it: lower case, no leading zeros
 		default:
-			return nil, fmt.Errorf("tls.revoked_file %s, line %d: %q is neither `member ID` nor `serial HEX`",
+			return nil, fmt.Errorf("tls.revoked_file %s, line %d: %q is neither `member ID` nor `serial HEX`; write one on each line",
 				r.path, i+1, strings.TrimSpace(line))
 		}
 	}
@@ -133,7 +141,7 @@ func (r *Revoked) Follow(ctx context.Context, recheck func()) {
 // reload reads the revocation file again, and uses it if it has changed.
 func (r *Revoked) reload() error {
 	l, err := r.read()
-	if err == nil && !bytes.Equal(l.text, r.now.Load().text) {
+	if err == nil && l.text != r.now.Load().text {
 		r.now.Store(l)
 		r.log.Info("members and certificates are revoked by a new list",
 			"members", len(l.members), "certificates", len(l.serials))

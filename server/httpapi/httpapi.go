@@ -94,7 +94,7 @@ func New(node *chainmail.Node, o Options) *Handler {
 	}
 	for _, p := range o.Origins {
 		if !isOrigin(p) {
-			panic(fmt.Sprintf("httpapi: Options.Origins has %q; write scheme and host, as in https://shop.example", p))
+			panic(fmt.Sprintf("httpapi: Options.Origins has %q; write scheme and host without a default port, as in https://shop.example", p))
 		}
 		in.Origins = append(in.Origins, strings.ToLower(p))
 	}
@@ -111,5 +111,8 @@ func (h *Handler) Close() { h.server.Close() }
 // isOrigin reports whether a browser could send text as the header Origin, apart from its case.
 func isOrigin(text string) bool {
 	u, err := url.Parse(text)
-	return err == nil && u.Host != "" && !strings.Contains(text, "*") && strings.EqualFold(u.Scheme+"://"+u.Host, text)
+	if err != nil || u.Scheme == "https" && u.Port() == "443" || u.Scheme == "http" && u.Port() == "80" { // browsers omit these
+		return false
+	}
+	return u.Host != "" && !strings.Contains(text, "*") && strings.EqualFold(u.Scheme+"://"+u.Host, text)
 }

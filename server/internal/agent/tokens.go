@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
-	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +14,7 @@ import (
 	"chainmail/internal/actors/host"
 	"chainmail/internal/api"
 	"chainmail/internal/member"
+	"chainmail/internal/textio"
 	"chainmail/transport"
 )
 
@@ -38,23 +39,23 @@ func (f *tokenFile) read() (g api.Grants, changed bool, err error) {
 	if f.path == "" {
 		return nil, false, nil
 	}
-	text, err := os.ReadFile(f.path)
+	content, err := textio.ReadFile(f.path)
 	if err != nil {
 		changed = f.seen != err.Error()
 		f.seen = err.Error()
 		return nil, changed, fmt.Errorf("acl.token_file: %w", err)
 	}
-	changed = f.seen != string(text)
-	f.seen = string(text)
+	changed = f.seen != content
+	f.seen = content
 	g, err = parseGrants(f.path, f.seen)
 	return g, changed, err
 }
 
 // secretLines iterates over the lines of a token or key file, with their line numbers (from 1). It
 // skips empty lines and comments.
-func secretLines(text string) iter.Seq2[int, string] {
+func secretLines(content string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
-		for i, line := range strings.Split(text, "\n") {
+		for i, line := range strings.Split(content, "\n") {
 			line = strings.TrimSpace(line)
 			if line != "" && line[0] != '#' && !yield(i+1, line) {
 				return
@@ -65,10 +66,10 @@ func secretLines(text string) iter.Seq2[int, string] {
 
 // parseGrants parses a token file. Each line has a right or a permission, followed by the token or
 // certificate that holds it. At least one line must grant the right operate.
-func parseGrants(path, text string) (api.Grants, error) {
+func parseGrants(path, content string) (api.Grants, error) {
 	var all api.Grants
 	operates := false
-	for n, line := range secretLines(text) {
+	for n, line := range secretLines(content) {
 		g, err := ParseGrant(line)
 		if err != nil {
 			return nil, fmt.Errorf("acl.token_file: %s:%d: %w", path, n, err)
@@ -84,9 +85,14 @@ func parseGrants(path, text string) (api.Grants, error) {
 
 // ParseGrant parses one line of a token file.
 func ParseGrant(line string) (g api.Grant, err error) {
-	right, holder, _ := strings.Cut(line, " ")
-	holder = strings.TrimSpace(holder)
-	switch right {
+	words := strings.Fields(line)
+	next := func() (word string) {
+		if len(words) > 0 {
+			word, words = words[0], words[1:]
+		}
+		return word
+	}
+	switch next() {
 	case "metrics":
 		g.Right = api.Metrics
 	case "read":
@@ -94,16 +100,19 @@ func ParseGrant(line string) (g api.Grant, err error) {
 	case "operate":
 		g.Right = api.Operate
 	case "ask":
-		var what string
-		what, holder, _ = strings.Cut(holder, " ")
-		g.Permission, err = api.ParsePermission(what)
+		g.Permission, err = api.ParsePermission(next())
 		if err != nil {
 			return g, err
 		}
 	default:
 		return g, errors.New("the line does not begin with metrics, read, ask or operate")
 	}
-	holder = strings.TrimSpace(holder)
+	holder := next()
+	if extra := next(); strings.HasPrefix(extra, "#") {
+		return g, errors.New("a comment would become a part of the token; put it on a line of its own")
+	} else if extra != "" {
+		return g, errors.New("the line has too many words; it needs one right, and one token or certificate without spaces")
+	}
 	if name, ok := strings.CutPrefix(holder, "certificate:"); ok {
 		g.Certificate, err = certificateName(name)
 	} else {
@@ -117,7 +126,7 @@ func ParseGrant(line string) (g api.Grant, err error) {
 func certificateName(name string) (string, error) {
 	role, id, _ := strings.Cut(name, "/")
 	_, err := transport.Name(transport.DefaultCluster, role, id)
-	if err != nil || role == transport.RoleMember {
+	if err != nil || role == transport.RoleMember || strings.Contains(id, ",") {
 		return "", errors.New("certificate: is not followed by client/ID, admin/ID or metrics/ID; " +
 			"for the certificate of `cluster tls cert shop --role client`, write certificate:client/shop")
 	}
@@ -145,12 +154,15 @@ func unusedGrants(all api.Grants, types []*host.Type, certificates bool) (why []
 	return why
 }
 
+// Text that is not understood must never become a token, because others may know or guess it.
+var (
+	bearerToken    = regexp.MustCompile(`^[A-Za-z0-9._~+/-]+=*$`) // RFC 6750, section 2.1
+	mistypedPrefix = regexp.MustCompile(`(?i)^(sha-?256|certificate|(sha\d*|cert)[^a-z0-9]|(client|admin|metrics|member)/)`)
+)
+
 // tokenHash returns the hash of a token from the token file. The file has either the token in
 // plain text, or "sha256:" followed by its hash in hexadecimal.
 func tokenHash(token string) (h api.TokenHash, err error) {
-	if strings.Contains(token, " #") || strings.Contains(token, "\t#") {
-		return h, errors.New("a comment would become a part of the token; put it on a line of its own")
-	}
 	if digits, ok := strings.CutPrefix(token, "sha256:"); ok {
 		b, err := hex.DecodeString(digits)
 		if err != nil || len(b) != len(h) {
@@ -162,8 +174,15 @@ func tokenHash(token string) (h api.TokenHash, err error) {
 		}
 		return api.TokenHash(b), nil
 	}
+	if mistypedPrefix.MatchString(token) {
+		return h, errors.New("write a hash as sha256:HEX, and a certificate as certificate:ROLE/ID, in lower case")
+	}
 	if len(token) < minTokenLength {
 		return h, fmt.Errorf("a token needs at least %d characters; create one with: cluster token FILE RIGHT", minTokenLength)
+	}
+	if !bearerToken.MatchString(token) {
+		return h, errors.New("a token has only letters, digits and -._~+/, and = at its end; " +
+			"if it is meant as it is, write its hash as sha256:HEX")
 	}
 	return api.HashToken(token), nil
 }
@@ -174,14 +193,13 @@ func clusterKeys(path string) (keys [][]byte, err error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(path)
+	content, err := textio.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("cluster_key_file: %w", err)
 	}
-	for n, line := range secretLines(string(text)) {
-		if len(line) < transport.MinClusterKey {
-			return nil, fmt.Errorf("cluster_key_file: %s:%d: a key needs at least %d characters; create one with: openssl rand -hex 32",
-				path, n, transport.MinClusterKey)
+	for n, line := range secretLines(content) {
+		if err := checkClusterKey(line); err != nil {
+			return nil, fmt.Errorf("cluster_key_file: %s:%d: %w; create one with: openssl rand -hex 32", path, n, err)
 		}
 		keys = append(keys, []byte(line))
 	}
@@ -189,6 +207,20 @@ func clusterKeys(path string) (keys [][]byte, err error) {
 		return nil, fmt.Errorf("cluster_key_file: %s has no key; create one with: openssl rand -hex 32", path)
 	}
 	return keys, nil
+}
+
+// notAKey matches a line with spaces or invisible characters, one in quotes, and a placeholder. It may be
+// a comment or a template, which anybody can guess.
+var notAKey = regexp.MustCompile(`[\pZ\pC]|^(".*"|'.*'|<.*>|\$?\{.*\}|\$\(.*\)|\$\w+)$`)
+
+func checkClusterKey(line string) error {
+	switch {
+	case len(line) < transport.MinClusterKey:
+		return fmt.Errorf("a key needs at least %d characters", transport.MinClusterKey)
+	case notAKey.MatchString(line):
+		return errors.New("the line is neither a comment with # nor a key, which has no spaces, quotes or brackets around it")
+	}
+	return nil
 }
 
 // readTokens reloads the token file if it has changed, or unconditionally if force is set. If the

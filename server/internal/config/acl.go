@@ -21,6 +21,9 @@ func (a *ACL) check() error {
 			return fmt.Errorf("acl.origins has %q; write scheme and host as a browser sends them, "+
 				"for example https://app.example.com or http://localhost:3000", o)
 		}
+		if u.Scheme == "https" && u.Port() == "443" || u.Scheme == "http" && u.Port() == "80" {
+			return fmt.Errorf("acl.origins has %q; leave out the default port, as browsers do", o)
+		}
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"chainmail"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/textio"
 	"chainmail/ring"
 )
 
@@ -147,10 +149,34 @@ func (f *File) check(a Agent) error {
 			"create certificates with `cluster tls ca` and `cluster tls cert`, or set bind_addr to 127.0.0.1; "+
 			"to allow it anyway, set acl.plain_tokens = true", a.HTTPBind)
 	}
+	if err := f.checkNames(); err != nil {
+		return err
+	}
 	if err := f.ACL.check(); err != nil {
 		return err
 	}
 	return f.checkAddresses()
+}
+
+// checkNames rejects names and paths that would be taken literally, but are hardly meant so. It does not
+// correct them, because a member may have its data or its place in the ring under the literal one.
+func (f *File) checkNames() error {
+	for _, setting := range [][2]string{
+		{"node_id", f.NodeID}, {"zone", f.Zone}, {"bind_addr", f.BindAddr}, {"advertise", f.Advertise},
+		{"data_dir", f.DataDir}, {"cluster_key_file", f.ClusterKeyFile}, {"acl.token_file", f.ACL.TokenFile},
+		{"tls.ca_file", f.TLS.CAFile}, {"tls.cert_file", f.TLS.CertFile}, {"tls.key_file", f.TLS.KeyFile},
+		{"tls.revoked_file", f.TLS.RevokedFile},
+	} {
+		key, value := setting[0], setting[1]
+		isPath := key == "data_dir" || strings.HasSuffix(key, "_file")
+		switch {
+		case value != strings.TrimSpace(value):
+			return fmt.Errorf("%s is %q; remove the space around it", key, value)
+		case isPath && (strings.HasPrefix(value, "~") || strings.HasPrefix(value, "$")):
+			return fmt.Errorf(`%s is %q, which only a shell expands; write the whole path, or use "${env("HOME")}"`, key, value)
+		}
+	}
+	return nil
 }
 
 // zeroLimit returns the name of the first setting in the block "limits" that is 0, or "". Such a
@@ -209,13 +235,10 @@ func (f *File) checkAddresses() error {
 // first error, so that the caller checks only once.
 type parser struct{ err error }
 
-func (p *parser) duration(key, text string) time.Duration {
-	if text == "0" {
-		return 0
-	}
-	d, err := time.ParseDuration(text)
+func (p *parser) duration(key, value string) time.Duration {
+	d, err := textio.ParseDuration(value)
 	if (err != nil || d < 0) && p.err == nil {
-		p.err = fmt.Errorf("%s is %q; write a duration, for example 5s, 100ms or 2m", key, text)
+		p.err = fmt.Errorf("%s is %q; write a duration, for example 5s, 100ms, 2m or 7d", key, value)
 	}
 	return d
 }
@@ -248,10 +271,11 @@ var units = []struct {
 	size int64
 }{
 	{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"TiB", 1 << 40},
-	{"KB", 1e3}, {"MB", 1e6}, {"GB", 1e9}, {"TB", 1e12}, {"B", 1}, {"", 1},
+	{"Ki", 1 << 10}, {"Mi", 1 << 20}, {"Gi", 1 << 30}, {"Ti", 1 << 40}, // as in Kubernetes
+	{"kB", 1e3}, {"KB", 1e3}, {"MB", 1e6}, {"GB", 1e9}, {"TB", 1e12}, {"B", 1}, {"", 1},
 }
 
-// ParseSize parses a number of bytes, for example 64MiB, 1.5GB or 4096.
+// ParseSize parses a number of bytes, for example 64MiB, 2Gi, 1.5GB or 4096.
 func ParseSize(text string) (int64, error) {
 	for _, u := range units {
 		num, ok := strings.CutSuffix(strings.TrimSpace(text), u.name)
@@ -259,7 +283,7 @@ func ParseSize(text string) (int64, error) {
 			continue
 		}
 		x, err := strconv.ParseFloat(strings.TrimSpace(num), 64)
-		if err != nil || x < 0 || x*float64(u.size) >= 1<<62 {
+		if err != nil || math.IsNaN(x) || x < 0 || x*float64(u.size) >= 1<<62 {
 			break
 		}
 		return int64(x * float64(u.size)), nil

@@ -91,6 +91,10 @@ func TestRefused(t *testing.T) {
 		{"bad size", "transfer {\n rate_limit = \"fast\"\n}\n", `transfer.rate_limit: "fast" is not a size`},
 		{"negative size", "transfer {\n rate_limit = \"-1MiB\"\n}\n", "is not a size"},
 		{"even expectation", "server {\n bootstrap_expect = 2\n retry_join = [\"h:1\"]\n}\n", "bootstrap_expect is 2"},
+		{"space after a zone", `zone = "north "`, "remove the space"},
+		{"home", `data_dir = "~/data"`, "only a shell expands"},
+		{"default port", `acl { origins = ["https://app.example:443"] }`, "leave out the default port"},
+		{"no number", `limits { memory = "NaN" }`, "is not a size"},
 		{"expectation without others", "server {\n bootstrap_expect = 3\n}\n", "retry_join is empty"},
 		{"joins itself", "advertise = \"h\"\nserver {\n retry_join = [\"h:8621\"]\n}\n", "holds only this member"},
 		{"address without port", "server {\n retry_join = [\"h\"]\n}\n", "write host:port"},
@@ -196,7 +200,7 @@ func TestReadDirectory(t *testing.T) {
 	if _, err := Read(dir); err == nil || !strings.Contains(err.Error(), "no *.hcl file") {
 		t.Error(err)
 	}
-	files := map[string]string{"10-id.hcl": "node_id = \"a\"\n", "20-ports.hcl": "ports {\n http = 7\n}\n", "x.txt": "no = HCL ="}
+	files := map[string]string{"10-id.hcl": "\ufeff# old Mac\rnode_id = \"a\"\r", "20-ports.hcl": "ports {\n http = 7\n}\n", "x.txt": "no = HCL ="}
 	for name, src := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(src), 0o600); err != nil {
 			t.Fatal(err)
@@ -218,7 +222,7 @@ func TestReadDirectory(t *testing.T) {
 }
 
 func TestSizes(t *testing.T) {
-	for text, want := range map[string]int64{"0": 0, "64MiB": 64 << 20, "1.5 KiB": 1536, "2GB": 2e9, "17": 17, "3B": 3} {
+	for text, want := range map[string]int64{"0": 0, "64MiB": 64 << 20, "1.5 KiB": 1536, "2GB": 2e9, "17": 17, "3B": 3, "2Gi": 2 << 30} {
 		if n, err := ParseSize(text); err != nil || n != want {
 			t.Errorf("%q is %d, %v", text, n, err)
 		}

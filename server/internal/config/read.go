@@ -12,6 +12,8 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/function"
+
+	"chainmail/internal/textio"
 )
 
 // Read reads a configuration file. For a directory it reads all *.hcl files, sorted by name, as one
@@ -33,11 +35,11 @@ func Read(path string) (*File, error) {
 	}
 	var files []*hcl.File
 	for _, name := range names {
-		src, err := os.ReadFile(name)
+		src, err := textio.ReadFile(name)
 		if err != nil {
 			return nil, fmt.Errorf("read the configuration: %w", err)
 		}
-		f, err := parse(src, name)
+		f, err := parse([]byte(src), name)
 		if err != nil {
 			return nil, err
 		}
