@@ -273,7 +273,7 @@ func (r *release) connect() {
 }
 
 func (r *release) startLoad() (verify func()) {
-	all, err := rows.Read(bytes.NewReader(navaids.CSV), "navaids.csv", "id")
+	all, _, err := rows.Read(bytes.NewReader(navaids.CSV), "navaids.csv", "id")
 	r.must(err)
 	_, err = rows.Import(waitContext(r.t), r.members, rows.Each(all), callTimeout(), func(int) {})
 	r.must(err)

@@ -362,7 +362,7 @@ func (c *cluster) awaitReady(ms ...*process.Member) {
 // importRows writes the first k rows of navaids.csv to the cluster.
 func (c *cluster) importRows(k int) {
 	c.t.Helper()
-	all, err := rows.Read(bytes.NewReader(navaids.CSV), "navaids.csv", "id")
+	all, _, err := rows.Read(bytes.NewReader(navaids.CSV), "navaids.csv", "id")
 	c.must(err)
 	c.rows = all[:k]
 	n, err := rows.Import(waitContext(c.t), c.client, rows.Each(c.rows), callTimeout(), func(int) {})

@@ -150,7 +150,7 @@ func TestCommandLine(t *testing.T) {
 		{2, "bad.hcl:2", []string{"config", "validate", file("bad.hcl", "node_id = \"a\"\nfoo = 1\n")}},
 		{2, "Did you mean", []string{"agent", "--config", file("bad2.hcl", "node_idd = \"a\"\n")}},
 		{2, "no column", []string{"kv", "import", file("a.csv", "a,b\n1,2\n"), "--key", "id"}},
-		{2, "line 3", []string{"kv", "import", file("b.csv", "id,b\n1,2\n3\n"), "--key", "id"}},
+		{2, "b.csv:3", []string{"kv", "import", file("b.csv", "id,b\n1,2\n3\n"), "--key", "id"}},
 		{2, "already in line 2", []string{"kv", "import", file("c.csv", "id,b\n1,2\n1,3\n"), "--key", "id"}},
 		{2, "key is empty", []string{"kv", "import", file("d.csv", "id,b\n,2\n"), "--key", "id"}},
 		{2, "no such file", []string{"kv", "import", filepath.Join(dir, "none.csv"), "--key", "id"}},

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/rows"
@@ -52,6 +53,7 @@ func actorsListCmd(c *cli) *cobra.Command {
 					return errLimitReached
 				}
 				items = append(items, it)
+				c.progress("%d keys so far", len(items))
 				return nil
 			})
 			cut := errors.Is(err, errLimitReached)
@@ -121,14 +123,6 @@ func actorsShowCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// checkJSON returns a usage error if an argument is not JSON.
-func checkJSON(arg []byte) error {
-	if !json.Valid(arg) {
-		return usage(`%s is not JSON; a string needs double quotes, as in '"text"'`, arg)
-	}
-	return nil
-}
-
 func actorsAskCmd(c *cli) *cobra.Command {
 	cmd := newCommand("ask TYPE KEY METHOD [JSON]", cobra.RangeArgs(3, 4), "Ask an actor")
 	cmd.ValidArgsFunction = c.complete(typeArg, otherArg, methodArg, messageArg)
@@ -136,8 +130,8 @@ func actorsAskCmd(c *cli) *cobra.Command {
 		var in any // stays nil without a message; a nil RawMessage would be sent as null
 		var message json.RawMessage
 		if len(args) == 4 {
-			message = json.RawMessage(args[3])
-			if err := checkJSON(message); err != nil {
+			var err error
+			if message, err = c.readJSONArg(args[3]); err != nil {
 				return err
 			}
 			in = message
@@ -198,10 +192,13 @@ func kvPutCmd(c *cli) *cobra.Command {
 	expect := cmd.Flags().String("expect", "", "set only if the value has this stamp; \"\": only if there is no value")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		value := []byte(args[1])
-		if args[1] == "-" {
+		if args[1] == stdio {
 			var err error
-			if value, err = io.ReadAll(c.stdin.Reader); err != nil {
+			if value, err = io.ReadAll(io.LimitReader(c.stdin.Reader, kinds.MaxValue+1)); err != nil {
 				return err
+			}
+			if len(value) > kinds.MaxValue {
+				return fail(exitFailed, "spread the data over several keys", "the value has more than %d bytes", kinds.MaxValue)
 			}
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) (err error) {
@@ -226,7 +223,7 @@ func kvGetCmd(c *cli) *cobra.Command {
 		}
 		if c.format == formatTable {
 			_, err := c.stdout.Write(b)
-			if err == nil && isTTY(c.stdout) {
+			if err == nil && c.isTerminal {
 				fmt.Fprintln(c.stdout)
 			}
 			return err
@@ -250,12 +247,15 @@ func kvDeleteCmd(c *cli) *cobra.Command {
 func kvExportCmd(c *cli) *cobra.Command {
 	cmd := newCommand("export", cobra.NoArgs, "Write all keys and values, one JSON object for each line")
 	prefix := cmd.Flags().String("prefix", "", "only keys with this prefix")
-	file := cmd.Flags().String("output", "", "output file; default: standard output")
+	file := cmd.Flags().String("output", stdio, "output file; -: standard output")
 	c.addTimeoutFlag(cmd, bulkTimeout)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		export := func(to io.Writer) error {
 			out := bufio.NewWriter(to)
 			e, n := json.NewEncoder(out), 0
+			if c.isTerminal && *file == stdio { // a buffer would split characters, whose parts are then escaped
+				e = json.NewEncoder(to)
+			}
 			err := c.walk(cmd, func(ctx context.Context, cl *api.Client) error {
 				return cl.Each(ctx, "kv", *prefix, func(it api.Item) error {
 					var v api.Value
@@ -263,6 +263,7 @@ func kvExportCmd(c *cli) *cobra.Command {
 						return err
 					}
 					n++
+					c.progress("%d keys so far", n)
 					return e.Encode(rows.Exported{Name: it.Name, Content: v.Content})
 				})
 			})
@@ -272,7 +273,7 @@ func kvExportCmd(c *cli) *cobra.Command {
 			c.say("%s", plural.Of(n, "key", "keys"))
 			return nil
 		}
-		if *file == "" {
+		if *file == stdio {
 			return export(c.stdout)
 		}
 		ctx, done := interruptible(cmd.Context()) // so that the unfinished file is removed

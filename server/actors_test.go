@@ -40,9 +40,12 @@ func TestExportAndImport(t *testing.T) {
 	if err := os.WriteFile(file, []byte(`{"key":"x","value":"1"}`+"\n"+`{"key":"y"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, msgs := to("kv", "import", file); code != exitFailed ||
+	if code, _, msgs := to("kv", "import", file); code != exitUsage ||
 		!strings.Contains(msgs, "kv.json:2: either value or value_base64 is needed") || !strings.Contains(msgs, "correct the file") {
 		t.Errorf("code %d, %s", code, msgs)
+	}
+	if code, out, _ := to("kv", "get", "x"); code == exitOK {
+		t.Errorf("a file with an error has stored %q", out)
 	}
 }
 

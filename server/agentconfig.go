@@ -47,17 +47,6 @@ func (o *agentFlags) validate(f *pflag.FlagSet) error {
 		return usage("--dev runs one member in memory; " +
 			"for --data-dir or --join (CLUSTER_DATA_DIR, CLUSTER_JOIN), use --config")
 	}
-	// An empty value is usually an unset shell variable. It would silently select a default.
-	switch {
-	case f.Changed("node-id") && o.nodeID == "":
-		return usage("--node-id is empty")
-	case f.Changed("data-dir") && o.dataDir == "":
-		return usage("--data-dir is empty")
-	case f.Changed("public-addr") && o.publicAddr == "":
-		return usage("--public-addr is empty")
-	case f.Changed("join") && len(o.join) == 0:
-		return usage("--join is empty")
-	}
 	f.Visit(func(flag *pflag.Flag) { o.given = append(o.given, flag) })
 	return nil
 }

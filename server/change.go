@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -111,7 +110,7 @@ func changeApplyCmd(c *cli) *cobra.Command {
 		if *ifShrinking && f.members == nil {
 			return usage("--if-shrinking needs --members")
 		}
-		q, err := f.requestToApply(args)
+		q, err := f.requestToApply(c, args)
 		if err != nil {
 			return err
 		}
@@ -137,19 +136,19 @@ func changeApplyCmd(c *cli) *cobra.Command {
 
 // requestToApply returns the change request to apply: from the saved plan in args[0], or from the
 // flags if args is empty. A saved plan applies only to the placement version for which it was made.
-func (f *changeFlags) requestToApply(args []string) (admin.ChangeRequest, error) {
+func (f *changeFlags) requestToApply(c *cli, args []string) (admin.ChangeRequest, error) {
 	if len(args) == 0 {
 		return f.request()
 	}
 	if f.members != nil {
 		return admin.ChangeRequest{}, usage("unexpected argument %q; separate the IDs of --members with commas", args[0])
 	}
-	b, err := os.ReadFile(args[0])
+	saved, err := c.readText(args[0])
 	if err != nil {
-		return admin.ChangeRequest{}, usage("%v", err)
+		return admin.ChangeRequest{}, err
 	}
 	var p admin.ChangePlan
-	if err := json.Unmarshal(b, &p); err != nil {
+	if err := json.Unmarshal([]byte(saved), &p); err != nil {
 		return admin.ChangeRequest{}, usage("%s is not a plan: %v", args[0], err)
 	}
 	if p.Version == 0 || len(p.Add)+len(p.Remove)+len(p.Replicas) == 0 {

@@ -33,6 +33,8 @@ type cli struct {
 	types          []*host.Type // of program
 	stdin          input
 	stdout, stderr io.Writer // stdout for data, stderr for messages
+	isTerminal     bool      // of stdout
+	saved          savedInput
 	network        network
 
 	addrs                    []string
@@ -64,7 +66,12 @@ func (tcpNetwork) newTransport(c *tls.Config) *http.Transport {
 }
 
 func newCLI(name string, p Program, stdin io.Reader, stdout, stderr io.Writer) *cli {
-	return &cli{name: name, program: p, stdin: input{stdin, isTTY(stdin)}, stdout: stdout, stderr: stderr, network: tcpNetwork{}}
+	c := &cli{name: name, program: p, stdin: input{stdin, isTTY(stdin)}, stdout: stdout, stderr: stderr, network: tcpNetwork{}}
+	if isTTY(stdout) { // stored text must not control it
+		c.isTerminal = true
+		c.stdout = printable{stdout}
+	}
+	return c
 }
 
 const (
@@ -79,7 +86,10 @@ func (c *cli) root() *cobra.Command {
 		SilenceErrors: true, SilenceUsage: true, CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			hasTokenFlag := cmd.Flags().Changed("token")
-			if err := fromEnv(cmd.Flags()); err != nil {
+			if err := c.fromEnv(cmd); err != nil {
+				return err
+			}
+			if err := checkFlags(cmd); err != nil {
 				return err
 			}
 			if hasTokenFlag {
@@ -163,9 +173,6 @@ func (c *cli) client() (*api.Client, error) {
 			}
 			tlsConfig.Certificates = []tls.Certificate{pair}
 		}
-	}
-	if len(c.addrs) == 0 {
-		return nil, usage("--http-addr is empty; name the HTTP API of a member as HOST:PORT")
 	}
 	addrs := make([]string, len(c.addrs))
 	for i, a := range c.addrs {

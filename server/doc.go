@@ -29,6 +29,7 @@
 // settings are in server/internal/config. All commands share these files:
 //
 //	main.go, cli.go                Program and exit codes; global flags, the API client and prompts
+//	flags.go, files.go             the rules for all flags and variables; files, and - in their place
 //	help.go, examples.go, text.go  the help; tables that are safe to print
 //
 // Each other file has the commands of one noun:

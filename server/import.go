@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"iter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -56,39 +56,51 @@ func kvImportCmd(c *cli) *cobra.Command {
 	key := cmd.Flags().String("key", "", "the file is CSV, and this column has the keys")
 	c.addTimeoutFlag(cmd, importBatchTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		in, name := c.stdin.Reader, "standard input"
-		if args[0] != "-" {
-			f, err := os.Open(args[0])
-			if err != nil {
-				return usage("%v", err)
-			}
-			defer f.Close()
-			in = f
-			name = args[0]
+		began := time.Now()
+		spool, err := c.readRows(args[0], *key)
+		if err != nil {
+			return err
 		}
-		list := rows.ReadExported(in, name)
-		if *key != "" {
-			all, err := rows.Read(in, name, *key)
-			if err != nil {
-				return fail(exitUsage, "correct the file", "%w", err)
-			}
-			list = rows.Each(all)
-		}
+		defer spool.Close()
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			cl.IsBulk = true
-			began := time.Now()
-			n, err := rows.Import(ctx, cl, list, c.timeout, func(n int) { c.progress("%d rows so far", n) })
-			if errors.As(err, new(rows.BadLine)) {
-				return fail(exitFailed, "correct the file; if it is CSV, add --key COL",
-					"imported %s: %w", plural.Of(n, "row", "rows"), err)
-			}
-			if err != nil {
+			n, err := rows.Import(ctx, cl, spool.Rows(), c.timeout, func(n int) { c.progress("%d rows so far", n) })
+			if err != nil { // batches that were on their way may have been stored too
 				return fail(exitFailed, afterProxyHint(err, "run the same import again: it writes the same values"),
-					"imported %s: %w", plural.Of(n, "row", "rows"), err)
+					"imported %s or more: %w", plural.Of(n, "row", "rows"), err)
 			}
 			out := imported{n, time.Since(began).Seconds()}
 			return c.Print(out, func(w io.Writer) { fmt.Fprintf(w, "%s in %.1f s\n", plural.Of(n, "row", "rows"), out.Seconds) })
 		})
 	}
 	return cmd
+}
+
+// readRows reads and checks a whole file. It is CSV if key names a column, and otherwise an export.
+func (c *cli) readRows(path, key string) (*rows.Spool, error) {
+	in, name, err := c.openInput(path)
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	var list iter.Seq2[rows.Row, error]
+	if key == "" {
+		list = rows.FromExport(in, name)
+	} else {
+		table, err := rows.NewCSV(in, name, key)
+		if err != nil {
+			return nil, badInput(err)
+		}
+		list = rows.FromCSV(table)
+		defer func() { // also after an error, which a note may explain
+			for _, note := range table.Notes() {
+				c.say("%s: %s", name, note)
+			}
+		}()
+	}
+	spool, err := rows.NewSpool(list, name, func(n int) { c.progress("%d rows checked so far", n) })
+	if err != nil {
+		return nil, badInput(err)
+	}
+	return spool, nil
 }

@@ -84,6 +84,7 @@ func indexFindCmd(c *cli) *cobra.Command {
 				return err
 			}
 			found += len(page.Hits)
+			c.progress("%d hits so far", found)
 			if !*count {
 				hits = append(hits, page.Hits...)
 			}

@@ -149,7 +149,9 @@ func (c *cli) run(ctx context.Context, args []string) int {
 	if slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == "" || own.Run == nil }) {
 		return c.explain(root, fail(exitFailed, "correct the program", "each of Program.Commands needs a Name and Run"))
 	}
+	defer c.saved.storage.Close()
 	improveErrors(root)
+	acceptDays(root)
 	if len(args) == 0 || !slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == args[0] }) {
 		args = expandVersionFlag(root, negativeLast(longFlags(root, args)))
 	}
@@ -316,21 +318,4 @@ func exitCodeOf(p *api.Problem) int {
 		return exitUnhealthy
 	}
 	return exitFailed
-}
-
-// fromEnv sets each flag that was not given on the command line from the environment variable
-// CLUSTER_<FLAG>.
-func fromEnv(flags *pflag.FlagSet) (err error) {
-	flags.VisitAll(func(f *pflag.Flag) {
-		if f.Name == "members" { // CLUSTER_MEMBERS has the addresses for client.ConfigFromEnv
-			return
-		}
-		name := "CLUSTER_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
-		if v := os.Getenv(name); v != "" && !f.Changed && err == nil { // an empty variable counts as not set
-			if e := flags.Set(f.Name, v); e != nil {
-				err = usage("%s=%q: %v", name, v, e)
-			}
-		}
-	})
-	return err
 }

@@ -46,6 +46,9 @@ func snapshotRestoreCmd(c *cli) *cobra.Command {
 	cmd.Flags().BoolVar(&o.DryRun, "plan", false, "dry run: name the keys that would be replaced or kept, without changing anything")
 	c.addYesFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := c.saveSnapshotInput(args[0]); err != nil {
+			return err
+		}
 		// Each pass catches signals only while it runs, so that one ends the question between them.
 		pass := func(o api.RestoreOptions) (out restored, err error) {
 			err = c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) (err error) {
@@ -140,7 +143,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		return true
 	}
 	hasMethod := func(typ, method string) bool { return len(p.Knowing(typ, method)) > 0 }
-	x, err := verify(args[0], hasMethod, want) // nothing is written if the file is damaged
+	x, err := c.verify(args[0], hasMethod, want) // nothing is written if the file is damaged
 	if err != nil {
 		return restored{}, err
 	}
@@ -304,7 +307,7 @@ func (r *restorer) restoreRecords(ctx context.Context, x *content, want func(sna
 		return r.restore(ctx, x.File, r.options, isRecord)
 	}
 	staying := maps.Clone(x.receivers)
-	_, err := verify(x.File, r.hasMethod, func(k snapshot.Key) bool {
+	_, err := r.verify(x.File, r.hasMethod, func(k snapshot.Key) bool {
 		if want(k) && existed(k) {
 			delete(staying, protocol.Key{Type: k.Type, Name: k.Key})
 		}
@@ -335,7 +338,7 @@ func existed(k snapshot.Key) bool {
 }
 
 func (r *restorer) restore(ctx context.Context, path string, o api.RestoreOptions, want func(snapshot.Key) bool) error {
-	in, err := snapshot.Open(path)
+	in, err := r.openSnapshot(path)
 	if err != nil {
 		return err
 	}

@@ -7,9 +7,11 @@ import (
 	"io"
 	"math"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,7 +22,6 @@ import (
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/api"
-	"chainmail/internal/disk"
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/upgrade"
@@ -100,12 +101,19 @@ func (c *cli) printContent(x *content) error {
 }
 
 func snapshotSaveCmd(c *cli) *cobra.Command {
-	cmd := newCommand("save FILE", cobra.ExactArgs(1), "Write all keys of all types to a file")
+	cmd := newCommand("save FILE", cobra.ExactArgs(1), "Write all keys of all types to a file; -: standard output")
 	since := cmd.Flags().String("since", "", "write only what has changed since this earlier snapshot; a restore needs both files")
 	overwrite := cmd.Flags().Bool("overwrite", false, "replace the file if it exists")
 	only := cmd.Flags().StringSlice("type", nil, "only keys of this type; may be repeated")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		head := snapshot.Head{ID: coordinator.NewKey(), Began: time.Now().UTC(), Chainmail: Version}
+		isStream := args[0] == stdio
+		if isStream && c.isTerminal {
+			return usage("a snapshot is not text; redirect standard output, or name a file")
+		}
+		if isStream {
+			signal.Ignore(syscall.SIGPIPE) // if the reader fails, the cluster must still learn that the snapshot has ended
+		}
 		var base *snapshot.Chain
 		if *since != "" {
 			*since = followLink(*since)
@@ -115,7 +123,7 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 			}
 			defer base.Close()
 			dir, file := filepath.Split(filepath.Clean(args[0]))
-			if old, _ := filepath.Split(filepath.Clean(*since)); old != dir {
+			if old, _ := filepath.Split(filepath.Clean(*since)); old != dir && !isStream {
 				return usage("%s and %s must be in one folder, because a restore needs both", *since, args[0])
 			}
 			if base.Reads(file) {
@@ -124,7 +132,7 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 			head.Base = &snapshot.Base{ID: base.ID, File: filepath.Base(*since)}
 		}
 		// An empty file holds no snapshot. replaceFile refuses anything that is not a regular file.
-		if s, err := os.Stat(args[0]); err == nil && s.Mode().IsRegular() && s.Size() > 0 && !*overwrite {
+		if s, err := os.Stat(args[0]); err == nil && s.Mode().IsRegular() && s.Size() > 0 && !*overwrite && !isStream {
 			return usage("%s exists, and later snapshots may need it; name another file, or add --overwrite", args[0])
 		}
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
@@ -133,6 +141,9 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 				err := s.save(ctx, args[0], head)
 				if !errors.Is(err, errFinalized) {
 					return err
+				}
+				if isStream {
+					return fail(exitFailed, "discard the output, and save again", "%w", err)
 				}
 				c.say("%v, so it starts over", err)
 			}
@@ -155,31 +166,6 @@ func followLink(path string) string {
 		return path
 	}
 	return filepath.Join(filepath.Dir(path), filepath.Base(file))
-}
-
-// replaceFile replaces path atomically: write fills a temporary file, which is then synced and
-// renamed. An interrupted command therefore leaves no partial file under the final name. Only
-// regular files are replaced; otherwise root could overwrite a device such as /dev/null.
-func replaceFile(path string, write func(f *os.File) error) error {
-	if s, err := os.Stat(path); err == nil && !s.Mode().IsRegular() {
-		return usage("%s exists and is not a regular file; name another one", path)
-	}
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part-")
-	if err != nil {
-		return usage("%v", err)
-	}
-	defer os.Remove(f.Name()) // fails harmlessly after a successful rename
-	defer f.Close()
-	if err = write(f); err == nil {
-		err = errors.Join(f.Sync(), f.Close())
-	}
-	if err == nil {
-		err = disk.Rename(f.Name(), path)
-	}
-	if errors.As(err, new(*os.PathError)) {
-		return fail(exitFailed, "make room, or write the file to another disk", "%w", err)
-	}
-	return err
 }
 
 // placement fetches the placement from a member within --timeout. The snapshot commands have no
@@ -231,6 +217,9 @@ func (s *saver) save(ctx context.Context, path string, head snapshot.Head) error
 	}
 	defer s.end(ctx)
 	head.Uncoordinated = s.running.Snapshot == 0
+	if head.Uncoordinated && path == stdio { // a stream has no name that could warn of it
+		return fail(exitNoLeader, "name a file to rescue the keys, or see: cluster status", "nothing was saved, because there is no leader")
+	}
 	file := path
 	if head.Uncoordinated {
 		file = s.rescuePath(path)
@@ -238,10 +227,14 @@ func (s *saver) save(ctx context.Context, path string, head snapshot.Head) error
 	s.client.FailFast = false // from now on, wait for members that restart
 	s.client.IsBulk = true
 	s.content = &content{File: file, Head: head, Types: []typeContent{}}
-	if err := replaceFile(file, func(f *os.File) error { return s.write(ctx, f, head) }); err != nil {
+	if err := s.writeOutput(file, func(w io.Writer) error { return s.write(ctx, w, head) }); err != nil {
 		return err
 	}
-	if err := s.printContent(s.content); err != nil || !head.Uncoordinated {
+	summary := *s.cli
+	if file == stdio {
+		summary.stdout = s.stderr
+	}
+	if err := summary.printContent(s.content); err != nil || !head.Uncoordinated {
 		return err
 	}
 	return fail(exitNoLeader, "save again when there is a leader; see: cluster status",
@@ -412,8 +405,11 @@ func snapshotAbortCmd(c *cli) *cobra.Command {
 func snapshotVerifyCmd(c *cli) *cobra.Command {
 	cmd := newCommand("verify FILE", cobra.ExactArgs(1), "Read a whole snapshot and show what it has")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if err := c.saveSnapshotInput(args[0]); err != nil {
+			return err
+		}
 		// Without a cluster, runs and cron jobs stay as they are. That changes no count of keys.
-		x, err := verify(args[0], func(_, _ string) bool { return false }, func(snapshot.Key) bool { return true })
+		x, err := c.verify(args[0], func(_, _ string) bool { return false }, func(snapshot.Key) bool { return true })
 		if err != nil {
 			return err
 		}
@@ -427,8 +423,8 @@ func snapshotVerifyCmd(c *cli) *cobra.Command {
 
 // verify reads, checks and converts a whole snapshot; see snapshot.Chain.Converted. It returns a summary
 // of the keys for which want returns true.
-func verify(path string, hasMethod snapshot.HasMethod, want func(snapshot.Key) bool) (*content, error) {
-	in, err := snapshot.Open(path)
+func (c *cli) verify(path string, hasMethod snapshot.HasMethod, want func(snapshot.Key) bool) (*content, error) {
+	in, err := c.openSnapshot(path)
 	if err != nil {
 		return nil, badSnapshot(err)
 	}

@@ -70,7 +70,7 @@ func TestPartialSnapshotsHaveOutcomes(t *testing.T) {
 		s.addOnce(0, 2*manyCalls)
 		s.expect("snapshot save --type counter "+mixed, exitOK, "\n@outcome", "counter@outcome")
 		s.expect("snapshot save --type kv --overwrite "+old, exitOK)
-		if x, err := verify(old, nil, func(snapshot.Key) bool { return true }); err != nil || len(x.Types) > 0 {
+		if x, err := new(cli).verify(old, nil, func(snapshot.Key) bool { return true }); err != nil || len(x.Types) > 0 {
 			t.Errorf("a snapshot of another type: got %+v, %v, want no keys", x, err)
 		}
 

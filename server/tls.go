@@ -132,6 +132,9 @@ func tlsCertCmd(c *cli) *cobra.Command {
 		if (file != "" || len(join) > 0) && r.Role != transport.RoleMember {
 			return usage("--config and --join are for members, and the role is %s", r.Role)
 		}
+		if file == stdio {
+			return usage("name a file for --config, or leave it out to print the lines")
+		}
 		if file != "" {
 			if _, err := os.Lstat(file); !errors.Is(err, os.ErrNotExist) { // fail before the certificate is created
 				return fail(exitFailed, "", "%s exists and will not be overwritten", file)

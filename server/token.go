@@ -9,11 +9,13 @@ import (
 	"os"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"chainmail/internal/api"
 	"chainmail/internal/syncx"
+	"chainmail/internal/textio"
 	"chainmail/server/internal/agent"
 )
 
@@ -21,6 +23,9 @@ func tokenCmd(c *cli) *cobra.Command {
 	cmd := newCommand("token FILE metrics|read|operate|ask TYPE.METHOD", cobra.MinimumNArgs(2),
 		"Create a token in a new file, and print the line that allows it in acl.token_file")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if args[0] == stdio {
+			return usage("name a file for the token; standard output gets its line for acl.token_file")
+		}
 		random := make([]byte, 32)
 		rand.Read(random)
 		token := hex.EncodeToString(random)
@@ -46,14 +51,19 @@ func tokenCmd(c *cli) *cobra.Command {
 // currentToken returns the token for the API. It reads --token-file at each call.
 func (c *cli) currentToken() (string, error) {
 	if c.tokenFile == "" {
-		return c.token, nil
+		// $(cat FILE) keeps the byte order mark and the CR of a file from Windows.
+		token := strings.TrimSpace(strings.TrimPrefix(c.token, "\ufeff"))
+		if strings.ContainsFunc(token, unicode.IsControl) {
+			return "", usage("the token has a line break or another control character; check --token or CLUSTER_TOKEN")
+		}
+		return token, nil
 	}
-	text, err := os.ReadFile(c.tokenFile)
+	content, err := textio.ReadFile(c.tokenFile)
 	if err != nil {
 		return "", usage("--token-file: %v", err)
 	}
-	words := strings.Fields(string(text))
-	if len(words) != 1 {
+	words := strings.Fields(content)
+	if len(words) != 1 || strings.ContainsFunc(words[0], unicode.IsControl) {
 		return "", usage("--token-file %s must contain only a token, as `cluster token` writes it", c.tokenFile)
 	}
 	return words[0], nil

@@ -3,12 +3,12 @@ package server
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -79,14 +79,19 @@ func topicShowCmd(c *cli) *cobra.Command {
 
 func topicPublishCmd(c *cli) *cobra.Command {
 	cmd := newCommand("publish TOPIC KEY JSON", cobra.ExactArgs(3), "Publish an event")
-	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-		if err := checkJSON([]byte(args[2])); err != nil {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !utf8.ValidString(args[1]) { // JSON would replace the invalid bytes
+			return usage("the key %q is not valid UTF-8", args[1])
+		}
+		value, err := c.readJSONArg(args[2])
+		if err != nil {
 			return err
 		}
-		_, err := api.Publish.At(args[0]).Call(ctx, cl,
-			[]api.TopicRecord{{Key: args[1], Value: json.RawMessage(args[2])}})
-		return err
-	})
+		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			_, err := api.Publish.At(args[0]).Call(ctx, cl, []api.TopicRecord{{Key: args[1], Value: value}})
+			return err
+		})
+	}
 	return cmd
 }
 

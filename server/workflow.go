@@ -31,8 +31,8 @@ func workflowCmd(c *cli) *cobra.Command {
 func (c *cli) askRun(ctx context.Context, args []string, method string, message []string, answer any) error {
 	var in any
 	if len(message) > 0 {
-		text := json.RawMessage(message[0])
-		if err := checkJSON(text); err != nil {
+		text, err := c.readJSONArg(message[0])
+		if err != nil {
 			return err
 		}
 		in = text

@@ -33,7 +33,7 @@ import (
 type Options struct {
 	Binary   string
 	Members  int
-	Input    string // CSV file; "": the embedded one
+	Input    string // CSV file; "": the embedded one; "-": standard input
 	Key      string // key column of Input
 	Duration time.Duration
 	Store    string
@@ -139,7 +139,10 @@ func (d *demo) cleanUp() {
 
 func (d *demo) input() error {
 	src, name := io.Reader(bytes.NewReader(navaids.CSV)), "navaids.csv"
-	if d.opt.Input != "" {
+	if d.opt.Input == "-" {
+		src = os.Stdin
+		name = "standard input"
+	} else if d.opt.Input != "" {
 		f, err := os.Open(d.opt.Input)
 		if err != nil {
 			return err
@@ -148,8 +151,11 @@ func (d *demo) input() error {
 		src = f
 		name = filepath.Base(d.opt.Input)
 	}
-	var err error
-	d.rows, err = rows.Read(src, name, d.opt.Key)
+	all, notes, err := rows.Read(src, name, d.opt.Key)
+	d.rows = all
+	for _, note := range notes {
+		fmt.Fprintf(d.opt.Talk, "%s: %s\n", name, note)
+	}
 	return err
 }
 

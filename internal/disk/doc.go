@@ -1,4 +1,5 @@
-// Package disk creates files and directories durably, and checks bbolt files before bbolt opens them.
+// Package disk creates files and directories durably, and checks bbolt files before bbolt opens them. Scratch
+// holds the input of a command.
 //
 // Syncing a file makes only its content durable. Its name is stored in the directory, so Create,
 // Rename and MkdirAll sync the directory too.

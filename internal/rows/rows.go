@@ -1,19 +1,21 @@
 // Package rows reads files as key/value rows, and imports them into kv actors. In a CSV file, one
 // column is the key, and the value is a JSON object of all columns. In the output of `kv export`,
 // each line is a JSON object with a key and its value.
+//
+// CSV and JSONLines read records, and know nothing of kv. FromCSV and FromExport make rows of them.
+// NewSpool reads and checks all rows before Import stores the first. Memory does not grow with the
+// file. A fault in a line is a *textio.Error, and docs/reference/files.md has the rules for users.
 package rows
 
 import (
-	"bufio"
-	"encoding/csv"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
-	"slices"
-	"unicode/utf8"
+	"iter"
 
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/api"
+	"chainmail/internal/textio"
 )
 
 // Row is a key and its value to import into a kv actor, with their line number in the file.
@@ -23,84 +25,96 @@ type Row struct {
 	Value []byte
 }
 
-const (
-	maxKey        = 1 << 10 // the engine's limit
-	byteOrderMark = "\ufeff"
-)
+const maxKey = 1 << 10 // the engine's limit
 
-// Read reads a whole CSV file as rows to import. name is the file name for error messages, and key
-// names the key column. If any row is invalid, Read returns no rows, and an error that names the
-// line. A file is invalid if the key column is missing, a column occurs twice, or a record is not
-// UTF-8 or has the wrong number of fields. Keys must be unique, not empty and not too long.
-func Read(r io.Reader, name, key string) ([]Row, error) {
-	text := bufio.NewReader(r)
-	// A byte order mark would become part of the first column's name.
-	if b, _ := text.Peek(len(byteOrderMark)); string(b) == byteOrderMark {
-		text.Discard(len(b))
-	}
-	c := csv.NewReader(text)
-	head, err := c.Read()
-	if err != nil {
-		return nil, fmt.Errorf("%s: cannot read the header: %w", name, err)
-	}
-	at := slices.Index(head, key)
-	if at < 0 {
-		return nil, fmt.Errorf("%s:1: no column %q; it has %q", name, key, head)
-	}
-	for i, h := range head { // columns with the same name would collide in the JSON object
-		if !utf8.ValidString(h) || slices.Contains(head[:i], h) {
-			return nil, fmt.Errorf("%s:1: column %q occurs twice or is not UTF-8", name, h)
-		}
-	}
-	var out []Row
-	lines := map[string]int{}
-	for {
-		rec, err := c.Read()
-		if errors.Is(err, io.EOF) {
-			return out, nil
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w; nothing was imported", name, err)
-		}
-		line, _ := c.FieldPos(0)
-		row, err := makeRow(head, rec, at)
-		if err != nil {
-			return nil, fmt.Errorf("%s:%d: %w; nothing was imported", name, line, err)
-		}
-		if old, twice := lines[row.Key]; twice {
-			return nil, fmt.Errorf("%s:%d: key %q is already in line %d; nothing was imported", name, line, row.Key, old)
-		}
-		lines[row.Key] = line
-		row.Line = line
-		out = append(out, row)
-	}
+// Exported is one line of the output of `kv export`.
+type Exported struct {
+	api.Name
+	api.Content
 }
 
-func makeRow(head, rec []string, at int) (Row, error) {
-	fields := make(map[string]string, len(head))
-	for i, h := range head {
-		if !utf8.ValidString(rec[i]) { // JSON would replace the invalid bytes
-			return Row{}, fmt.Errorf("column %q is not UTF-8", h)
+// FromExport returns the rows of an export file. name is the file name for error messages.
+func FromExport(r io.Reader, name string) iter.Seq2[Row, error] {
+	in := NewJSONLines(r, name)
+	return each(name, func() (row Row, err error) {
+		var x Exported
+		if row.Line, err = in.Next(&x); err != nil {
+			return row, err
 		}
-		fields[h] = rec[i]
+		row.Key = x.String()
+		if row.Value, err = x.Bytes(); err != nil {
+			return row, textio.Errorf(name, row.Line, "%w", err)
+		}
+		return row, nil
+	})
+}
+
+// FromCSV returns the rows of a CSV file.
+func FromCSV(in *CSV) iter.Seq2[Row, error] {
+	fields := map[string]string{}
+	return each(in.lines.Name, func() (Row, error) {
+		line, cells, err := in.Next()
+		if err != nil {
+			return Row{}, err
+		}
+		for i, name := range in.Columns {
+			fields[name] = cells[i]
+		}
+		if fields[""] == "" {
+			delete(fields, "")
+		}
+		value, err := json.Marshal(fields)
+		return Row{Line: line, Key: cells[in.Key], Value: value}, err
+	})
+}
+
+// each calls next until it returns io.EOF, and checks its rows. It stops after the first error.
+func each(name string, next func() (Row, error)) iter.Seq2[Row, error] {
+	return func(yield func(Row, error) bool) {
+		for {
+			row, err := next()
+			if errors.Is(err, io.EOF) {
+				return
+			}
+			if err == nil {
+				err = row.check(name)
+			}
+			if !yield(row, err) || err != nil {
+				return
+			}
+		}
 	}
-	value, err := json.Marshal(fields)
-	if err != nil {
-		return Row{}, err
-	}
-	row := Row{Key: rec[at], Value: value}
-	return row, row.check()
 }
 
 // check returns an error if the cluster would reject the row.
-func (r *Row) check() error {
+func (r *Row) check(name string) error {
 	switch {
 	case r.Key == "":
-		return errors.New("the key is empty")
+		return textio.Errorf(name, r.Line, "the key is empty")
 	case len(r.Key) > maxKey:
-		return fmt.Errorf("the key has %d bytes; at most %d are allowed", len(r.Key), maxKey)
+		return textio.Errorf(name, r.Line, "the key has %d bytes; at most %d are allowed", len(r.Key), maxKey)
 	case len(r.Value) > kinds.MaxValue:
-		return fmt.Errorf("the row has %d bytes; at most %d are allowed", len(r.Value), kinds.MaxValue)
+		return textio.Errorf(name, r.Line, "the row has %d bytes; at most %d are allowed", len(r.Value), kinds.MaxValue)
 	}
 	return nil
+}
+
+// Read returns all rows of a CSV file, for callers that need them in memory. key names the key column.
+func Read(r io.Reader, name, key string) (all []Row, notes []string, err error) {
+	in, err := NewCSV(r, name, key)
+	if err != nil {
+		return nil, nil, err
+	}
+	spool, err := NewSpool(FromCSV(in), name, func(int) {})
+	if err != nil {
+		return nil, nil, err
+	}
+	defer spool.Close()
+	for row, err := range spool.Rows() {
+		if err != nil {
+			return nil, nil, err
+		}
+		all = append(all, row)
+	}
+	return all, in.Notes(), nil
 }

@@ -16,7 +16,7 @@ import (
 type Chain struct {
 	Head
 	path string
-	file *os.File
+	file File
 	own  *reader
 	next *Key   // the result of peek, until advance
 	base *Chain // nil for a full snapshot
@@ -34,6 +34,20 @@ func open(path, id string) (*Chain, error) {
 	if err != nil {
 		return nil, err
 	}
+	return openFile(f, path, id)
+}
+
+// File is the content of a snapshot file.
+type File interface {
+	io.Reader
+	io.ReaderAt
+	io.Closer
+}
+
+// OpenFile is like Open, but reads f instead of the file at path, and closes it.
+func OpenFile(f File, path string) (*Chain, error) { return openFile(f, path, "") }
+
+func openFile(f File, path, id string) (_ *Chain, err error) {
 	c := &Chain{path: path, file: f}
 	c.own, err = newReader(f)
 	if err != nil {

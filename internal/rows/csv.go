@@ -1,0 +1,173 @@
+package rows
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"chainmail/internal/textio"
+)
+
+// CSV reads a table as people and spreadsheets save it. It refuses what could be read in two ways.
+type CSV struct {
+	Columns []string // their names, which differ; one may be ""
+	Key     int      // index of the key column
+
+	records
+	header    []string // the cells of the header, also those of columns that are left out
+	positions []int    // of Columns in header
+	width     int      // the number of cells in each row; 0 before the first row
+	widthLine int      // the line of the first row
+	notes     []string
+	trimmed   occurrences // rows with spaces around cells
+	repeats   occurrences // of the header
+}
+
+// occurrences counts the lines of one kind.
+type occurrences struct{ first, count int }
+
+func (o *occurrences) add(line int) {
+	if o.count == 0 {
+		o.first = line
+	}
+	o.count++
+}
+
+func (o occurrences) String() string {
+	if o.count == 1 {
+		return fmt.Sprintf("line %d", o.first)
+	}
+	return fmt.Sprintf("line %d and %d more", o.first, o.count-1)
+}
+
+// NewCSV reads r up to its header. name is the file name for error messages, and key names the key column.
+func NewCSV(r io.Reader, name, key string) (*CSV, error) {
+	start, err := io.ReadAll(io.LimitReader(r, maxStartBytes))
+	if err != nil {
+		return nil, err
+	}
+	whole := io.Reader(bytes.NewReader(start))
+	if len(start) == maxStartBytes { // after its end, a terminal would wait for another one
+		whole = io.MultiReader(whole, r)
+	}
+	h, err := findHeader(start, name, key)
+	if err != nil {
+		return nil, err
+	}
+	c := &CSV{records: records{lines: textio.NewLines(whole, name, maxRecordBytes), separator: h.separator}}
+	for c.line < h.line {
+		if c.header, err = c.next(); err != nil && !errors.Is(err, errQuote) {
+			return nil, err
+		}
+	}
+	if h.line > 1 {
+		c.notes = append(c.notes, fmt.Sprintf("the header is in line %d; what is above it is skipped", h.line))
+	}
+	if err := c.nameColumns(key); err != nil {
+		return nil, textio.Errorf(name, h.line, "%w", err)
+	}
+	return c, nil
+}
+
+// nameColumns sets the columns from the header.
+func (c *CSV) nameColumns(key string) error {
+	names := slices.Clone(c.header)
+	for names[len(names)-1] == "" && len(names) > 1 {
+		names = names[:len(names)-1]
+	}
+	isKey := func(name string) bool { return strings.TrimSpace(name) == strings.TrimSpace(key) }
+	if !slices.ContainsFunc(names, isKey) {
+		i := slices.IndexFunc(names, func(name string) bool { return isSameName(name, key) })
+		// The key is the only name of which the wanted letter case is known. The others follow it.
+		if key == strings.ToLower(key) {
+			c.notes = append(c.notes, fmt.Sprintf("the names of columns are put in lower case, like the key; "+
+				"to keep them, name the key %q", names[i]))
+			for j := range names {
+				names[j] = strings.ToLower(names[j])
+			}
+		}
+		key = names[i]
+	}
+	isSeen := map[string]bool{}
+	for i, name := range names {
+		if isSeen[name] && name != "" {
+			return fmt.Errorf("column %.100q occurs twice; rename one", name)
+		}
+		// One column needs no name, because pandas and R give none to their row labels.
+		if !isSeen[name] {
+			c.Columns = append(c.Columns, name)
+			c.positions = append(c.positions, i)
+		}
+		isSeen[name] = true
+	}
+	c.Key = slices.IndexFunc(c.Columns, isKey)
+	return nil
+}
+
+// Next returns the next row, with a cell for each column, and the line where it begins. After the last
+// row it returns io.EOF.
+func (c *CSV) Next() (line int, cells []string, err error) {
+	for {
+		all, err := c.next()
+		switch {
+		case err != nil:
+			return 0, nil, err
+		case countFilled(all) == 0:
+		case c.isHeader(all):
+			c.repeats.add(c.line)
+		default:
+			if c.isTrimmed {
+				c.trimmed.add(c.line)
+			}
+			cells, err := c.pickCells(all)
+			return c.line, cells, err
+		}
+	}
+}
+
+// isHeader reports whether a record repeats the header, as in files that were joined. A list of single
+// words may well contain its own heading.
+func (c *CSV) isHeader(all []string) bool {
+	return len(c.Columns) > 1 && slices.EqualFunc(all, c.header, isSameName)
+}
+
+// pickCells returns those cells of a record that have a column. The others must be empty.
+func (c *CSV) pickCells(all []string) ([]string, error) {
+	const hint = "quote cells that contain the separator, and delete lines that are no rows"
+	if c.width == 0 {
+		c.width = len(all)
+		c.widthLine = c.line
+	}
+	if needed := c.positions[len(c.positions)-1] + 1; len(all) < needed {
+		return nil, textio.Errorf(c.lines.Name, c.line, "the row has too few cells: %d, and the header %d; %s", len(all), needed, hint)
+	}
+	cells := make([]string, len(c.positions))
+	for i, at := range c.positions {
+		cells[i] = all[at]
+		all[at] = ""
+	}
+	if at := slices.IndexFunc(all, func(cell string) bool { return cell != "" }); at >= 0 {
+		return nil, textio.Errorf(c.lines.Name, c.line, "cell %d has %.40q, but the header has no name for it; name it, or %s",
+			at+1, all[at], hint)
+	}
+	// Even a spare cell that is empty may have been pushed there by a separator within a value.
+	if len(all) != c.width {
+		return nil, textio.Errorf(c.lines.Name, c.line, "the row has %d cells, and line %d has %d; %s", len(all), c.widthLine, c.width, hint)
+	}
+	return cells, nil
+}
+
+// Notes says what was skipped or changed so far, for the user. Empty rows and columns are not worth a note.
+func (c *CSV) Notes() []string {
+	notes := slices.Clone(c.notes)
+	if c.repeats.count > 0 {
+		notes = append(notes, fmt.Sprintf("a repeat of the header is skipped in %v", c.repeats))
+	}
+	if c.trimmed.count > 0 {
+		notes = append(notes, fmt.Sprintf("spaces around cells are removed in %v; to keep them, quote the cells", c.trimmed))
+	}
+	return notes
+}

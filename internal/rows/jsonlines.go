@@ -1,0 +1,93 @@
+package rows
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"strings"
+
+	"chainmail/internal/actors/codec"
+	"chainmail/internal/actors/schema"
+	"chainmail/internal/textio"
+)
+
+// maxObjectBytes limits the text of one JSON object. The largest value fits with each byte escaped.
+const maxObjectBytes = 8 << 20
+
+// JSONLines reads a file of JSON objects. An object may also span lines, as jq prints it.
+type JSONLines struct {
+	feed    *lineFeed
+	decoder codec.JSONReader
+}
+
+// NewJSONLines returns a reader of r. name is the file name for error messages.
+func NewJSONLines(r io.Reader, name string) *JSONLines {
+	feed := &lineFeed{lines: textio.NewLines(r, name, maxObjectBytes)}
+	return &JSONLines{feed, codec.NewJSONReader(feed)}
+}
+
+// Next reads the next object into v, and returns the line where it begins. After the last one it returns
+// io.EOF.
+func (j *JSONLines) Next(v any) (line int, err error) {
+	lines := j.feed.lines
+	j.feed.objectBytes = 0
+	j.decoder.More() // skips to the object; Decode reports any error again
+	line = lines.Number
+	var first [1]byte
+	if n, _ := j.decoder.Buffered().Read(first[:]); n > 0 && first[0] > ' ' && first[0] != '{' {
+		return line, textio.Errorf(lines.Name, line, "each line must have one JSON object, but %s", notObject(first[0]))
+	}
+	err = j.decoder.Decode(v)
+	switch {
+	case err == nil || errors.Is(err, j.feed.err):
+		return line, err
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return line, textio.Errorf(lines.Name, line, "the file ends within this object, so it may be cut off")
+	case lines.Number > line:
+		return line, textio.Errorf(lines.Name, line, "in the object up to line %d: %w", lines.Number, explain(err, v))
+	}
+	return line, textio.Errorf(lines.Name, line, "%w", explain(err, v))
+}
+
+func explain(err error, v any) error { return schema.Explain(err, reflect.TypeOf(v).Elem()) }
+
+// notObject says what a text that begins with first is instead.
+func notObject(first byte) string {
+	switch first {
+	case '[':
+		return "this is an array; convert it with: jq -c '.[]'"
+	case ',':
+		return "this one has a comma outside of it"
+	}
+	return "this one does not begin with {; for a CSV file, name its key column with --key"
+}
+
+// lineFeed hands a decoder at most one line in each read, so that the decoder is always in the line that
+// was read last.
+type lineFeed struct {
+	lines       *textio.Lines
+	rest        string // of the current line
+	objectBytes int    // read since the last object
+	err         error  // of lines
+}
+
+func (f *lineFeed) Read(p []byte) (int, error) {
+	for f.rest == "" && f.err == nil {
+		line, end, err := f.lines.Next()
+		f.err = err
+		if line = strings.TrimPrefix(line, byteOrderMark); strings.TrimSpace(line) != "" {
+			f.rest = line + end
+		}
+	}
+	if f.err != nil {
+		return 0, f.err
+	}
+	n := copy(p, f.rest)
+	f.rest = f.rest[n:]
+	f.objectBytes += n
+	if f.objectBytes > maxObjectBytes+len("\r\n") {
+		return 0, fmt.Errorf("it has more than %d bytes", maxObjectBytes)
+	}
+	return n, nil
+}

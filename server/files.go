@@ -1,0 +1,127 @@
+package server
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"chainmail/internal/disk"
+	"chainmail/internal/snapshot"
+	"chainmail/internal/textio"
+)
+
+// stdio stands for standard input or output, in place of a file or a value.
+const stdio = "-"
+
+// openInput opens a file that a command reads, and returns its name for messages.
+func (c *cli) openInput(path string) (in io.ReadCloser, name string, err error) {
+	if path == stdio {
+		return io.NopCloser(c.stdin.Reader), "standard input", nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, "", usage("%v", err)
+	}
+	return f, path, nil
+}
+
+// readText returns the text of a small file.
+func (c *cli) readText(path string) (string, error) {
+	in, name, err := c.openInput(path)
+	if err != nil {
+		return "", err
+	}
+	defer in.Close()
+	content, err := textio.ReadAll(in, name)
+	if err != nil {
+		return "", usage("%v", err)
+	}
+	return content, nil
+}
+
+// readJSONArg returns the JSON in an argument, or that of standard input for stdio.
+func (c *cli) readJSONArg(arg string) (_ json.RawMessage, err error) {
+	if arg == stdio {
+		if arg, err = c.readText(stdio); err != nil {
+			return nil, err
+		}
+	}
+	if !json.Valid([]byte(arg)) {
+		return nil, usage(`%.200s is not JSON; a string needs double quotes, as in '"text"'`, arg)
+	}
+	return json.RawMessage(arg), nil
+}
+
+// badInput returns the error of a command that could not read its file, and so has sent nothing.
+func badInput(err error) error {
+	if errors.Is(err, disk.ErrScratch) {
+		return fail(exitFailed, "set TMPDIR to a directory with room for the input", "%w; nothing was stored", err)
+	}
+	return fail(exitUsage, "correct the file", "%w; nothing was stored", err)
+}
+
+// savedInput is a copy of standard input. Its storage lasts until the command ends.
+type savedInput struct {
+	storage disk.Scratch
+	bytes   int64
+}
+
+// savedReader is one pass over a savedInput.
+type savedReader struct{ *io.SectionReader }
+
+func (savedReader) Close() error { return nil }
+
+// openSnapshot opens a snapshot. The base of one from standard input must be in the working directory.
+func (c *cli) openSnapshot(path string) (*snapshot.Chain, error) {
+	if path != stdio {
+		return snapshot.Open(path)
+	}
+	return snapshot.OpenFile(savedReader{io.NewSectionReader(&c.saved.storage, 0, c.saved.bytes)}, "standard input")
+}
+
+// saveSnapshotInput keeps standard input for openSnapshot, if path stands for it. A restore reads it several times.
+func (c *cli) saveSnapshotInput(path string) (err error) {
+	if path != stdio {
+		return nil
+	}
+	if c.saved.bytes, err = io.Copy(io.NewOffsetWriter(&c.saved.storage, 0), c.stdin.Reader); err != nil {
+		return badInput(fmt.Errorf("standard input: %w", err))
+	}
+	return nil
+}
+
+// writeOutput calls write for a file that a command writes; see replaceFile.
+func (c *cli) writeOutput(path string, write func(w io.Writer) error) error {
+	if path != stdio {
+		return replaceFile(path, func(f *os.File) error { return write(f) })
+	}
+	return write(c.stdout)
+}
+
+// replaceFile replaces path atomically: write fills a temporary file, which is then synced and
+// renamed. An interrupted command therefore leaves no partial file under the final name. Only
+// regular files are replaced; otherwise root could overwrite a device such as /dev/null.
+func replaceFile(path string, write func(f *os.File) error) error {
+	if s, err := os.Stat(path); err == nil && !s.Mode().IsRegular() {
+		return usage("%s exists and is not a regular file; name another one", path)
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part-")
+	if err != nil {
+		return usage("%v", err)
+	}
+	defer os.Remove(f.Name()) // fails harmlessly after a successful rename
+	defer f.Close()
+	if err = write(f); err == nil {
+		err = errors.Join(f.Sync(), f.Close())
+	}
+	if err == nil {
+		err = disk.Rename(f.Name(), path)
+	}
+	if errors.As(err, new(*os.PathError)) {
+		return fail(exitFailed, "make room, or write the file to another disk", "%w", err)
+	}
+	return err
+}
