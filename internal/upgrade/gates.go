@@ -48,3 +48,7 @@ const OrderedPins = 2
 // ClusterTime is the cluster version whose binaries keep the cluster time, and answer the request
 // for it. Nothing is stored, so they ask each other before that version is final.
 const ClusterTime = 2
+
+// Logs is the cluster version from which a key may have a log. An older member would delete the key,
+// or let it expire, and leave the segments of its log behind.
+const Logs = 3
