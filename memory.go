@@ -52,6 +52,7 @@ func shares(b *budget.Budget, l Limits) (fixed, borrowing []share) {
 		{"large_states", &b.LargeStates, 4, 0},
 		{"listings", &b.Listings, 3, l.QueuedBytes},
 		{"changes", &b.Changes, 2, 32 << 20},
+		{"polls", &b.Polls, 1, 64 << 20},
 		{"loads", &b.Loads, 2, 64 << 20},
 		// Strangers can fill these two.
 		{"http_headers", &b.HTTPHeaders, 1, 64 << 20},

@@ -86,6 +86,7 @@ func newParts(id string, cfg Config) *parts {
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.caller = &calls.Caller{Self: id, Closed: n.ctx, Outgoing: cfg.Outgoing, Memory: &watchdog.Saver{Member: id, Logger: n.log}}
 	n.caller.Memory.Source = n.machine.Memory
+	n.caller.Polls.Account = &n.budget.Polls
 	n.changes.Account = &n.budget.Changes
 	n.cfg.Limits = n.adoptLimits(cfg.Limits)
 	return n
@@ -136,6 +137,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Member: n.self, Peers: n.self, Clock: n.self.Clock,
 		Retention: n.cfg.IdempotencyRetention, Incoming: n.cfg.Incoming, Dependencies: n.cfg.Dependencies,
 		Outcomes: &n.budget.Outcomes, Logger: logging.New(n.cfg.Logger)})
+	n.caller.Receiver = n.host
 	if err := n.openEngine(start); err != nil {
 		return err
 	}

@@ -26,6 +26,7 @@ type Budget struct {
 	LargeStates Account // further copies of large states, while they are loaded, run and committed
 	Outcomes    Account // outcomes that were read from their records, and wait for their calls
 	Changes     Account // recent commits, for the watchers of prefixes
+	Polls       Account // states and recent entries, for the followers of keys
 	Listings    Account // the pages of keys that are being gathered
 
 	ClientRequests Account // from their first byte until they have run

@@ -52,3 +52,7 @@ const ClusterTime = 2
 // Logs is the cluster version from which a key may have a log. An older member would delete the key,
 // or let it expire, and leave the segments of its log behind.
 const Logs = 3
+
+// WatchDeltas is the cluster version from which a watcher asks for only the pages that have changed. An
+// older owner would reject that request.
+const WatchDeltas = 3

@@ -24,7 +24,8 @@ type Call struct {
 	OneWay     bool // nobody waits for the answer; the message is delivered at most once
 	ForCommit  bool // a call that was accepted before needs it, so a stopping or overloaded member sends it
 
-	badOption string // why Apply could not apply an option, or ""
+	badOption string    // why Apply could not apply an option, or ""
+	follower  *Follower // nil unless the call may share a poll
 }
 
 // Apply applies the caller's options to c: the idempotency key, the TTL and whether a read may be

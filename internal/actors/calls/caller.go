@@ -38,6 +38,8 @@ type Caller struct {
 	Types      []membership.Type // the actor types of this binary
 	Closed     context.Context   // canceled when calls can no longer be answered
 	Outgoing   []rpc.Interceptor
+	Receiver   Receiver // nil on a client
+	Polls      Polls
 	Measures   *Measures       // nil: nothing is measured
 	Memory     *watchdog.Saver // nil: no call is refused for lack of memory
 
@@ -136,10 +138,14 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ protocol.Result, err error) 
 // send makes a call, with retries, and records its metrics. If a handler made it and the callee
 // may have changed, send records that side effect. That includes a one-way query, which may itself
 // send messages.
-func (x *Caller) send(ctx context.Context, e *exchange) error {
+func (x *Caller) send(ctx context.Context, e *exchange) (err error) {
 	began := x.Measures.Begin()
 	e.Metadata = MetadataOf(ctx, SentMetadata)
-	err := x.retry(ctx, e)
+	if e.follower != nil {
+		err = x.follow(ctx, e)
+	} else {
+		err = x.retry(ctx, e)
+	}
 	if e.handler != nil && (e.OneWay || !e.ReadOnly) {
 		if err == nil || e.result.HasSideEffects || errors.Is(err, rpc.ErrUnknownOutcome) {
 			e.handler.NoteSideEffect()

@@ -1,6 +1,7 @@
 package calls
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"iter"
@@ -10,6 +11,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/syncx"
+	"chainmail/internal/upgrade"
 	"chainmail/rpc"
 )
 
@@ -27,8 +29,11 @@ const watchTimeout = 5 * time.Second
 func Watch(ctx context.Context, s Sender, typ, key string) iter.Seq2[PageEvent, error] {
 	return func(yield func(PageEvent, error) bool) {
 		q := protocol.Request{Key: protocol.Key{Type: typ, Name: key}, Method: protocol.WatchMethod}
+		w := &watcher{call: Call{Request: q, Shown: "watch", ReadOnly: true}, placements: s}
+		f := Follower{Cursor: w}
+		defer f.Close()
 		for {
-			answer, err := Poll(ctx, s, Call{Request: q, Shown: "watch", ReadOnly: true})
+			answer, err := f.Next(ctx, s, w.call)
 			if err != nil {
 				yield(PageEvent{Key: key}, err)
 				return
@@ -41,7 +46,7 @@ func Watch(ctx context.Context, s Sender, typ, key string) iter.Seq2[PageEvent, 
 					return
 				}
 				// With the ETag, the next poll waits until the state differs from this one.
-				q.Body = state.ETag
+				w.etag = state.ETag
 				event = PageEvent{Key: key, Deleted: len(state.Pages) == 0, State: state.Pages}
 			}
 			if !yield(event, nil) {
@@ -50,6 +55,71 @@ func Watch(ctx context.Context, s Sender, typ, key string) iter.Seq2[PageEvent, 
 		}
 	}
 }
+
+// watcher is the Cursor of a watch.
+type watcher struct {
+	call       Call
+	placements Placements
+	etag       []byte // of the last state that it has yielded
+}
+
+func (w *watcher) Find(c Cache) ([]byte, Lookup) {
+	switch state := c.(*stateCache); {
+	case bytes.Equal(state.etag, w.etag):
+		return nil, AtEnd
+	case state.encoded == nil:
+		return nil, Outside
+	default:
+		return state.encoded, Behind
+	}
+}
+
+func (w *watcher) Fetch(base Cache, waits bool, send func(Call) (protocol.Result, error)) (Cache, error) {
+	old, _ := base.(*stateCache)
+	if old == nil {
+		old = &stateCache{etag: w.etag}
+	}
+	c := w.call
+	hasDeltas := w.placements.Placement().Cluster() >= upgrade.WatchDeltas
+	if hasDeltas {
+		c.Body = kinds.DeltaRequest{ETag: old.etag, Since: old.stamp, Waits: waits}.Append(nil)
+	} else if waits { // an older owner waits whenever it has the same ETag
+		c.Body = old.etag
+	}
+	r, err := send(c)
+	if err != nil || len(r.Body) == 0 {
+		return old, err
+	}
+	state, ok := r.Body, true
+	if hasDeltas {
+		state, ok = kinds.ApplyDelta(old.encoded, r.Body)
+	}
+	switch {
+	case ok:
+		return &stateCache{etag: kinds.ETagIn(state), stamp: r.Stamp, encoded: state}, nil
+	case old.encoded != nil:
+		return w.Fetch(nil, false, send)
+	}
+	return nil, protocol.Errorf(protocol.AppInvalid, "cannot decode %d bytes as the state of %s", len(r.Body), c.Key)
+}
+
+// stateCache is the Cache of a watch.
+type stateCache struct {
+	etag    []byte
+	stamp   protocol.Stamp // that the key had with this state; zero if it is trimmed
+	encoded []byte         // see kinds.ParseWatchedState; nil if it is trimmed
+}
+
+func (c *stateCache) Merge(older Cache) Cache {
+	if old := older.(*stateCache); c.encoded == nil && bytes.Equal(c.etag, old.etag) {
+		return old
+	}
+	return c
+}
+
+func (c *stateCache) Trim(int) Cache { return &stateCache{etag: c.etag} }
+
+func (c *stateCache) Size() int { return cap(c.encoded) }
 
 // Decode converts watch events with raw pages to typed events, using the function read to decode
 // each state. Raw events without a key become progress notifications if opts ask for them, and are

@@ -48,7 +48,7 @@ func (h builtinActor) run(e *protocol.Execute) *protocol.Executed {
 		return failed(e, protocol.Errorf(protocol.AppNoMethod, "actor type %q is not known on member %s; register it there",
 			e.Key.Type, h.cfg.Caller.Self))
 	case e.Method == protocol.WatchMethod:
-		return h.runWatch(h.incomingContext(e), e)
+		return h.runWatch(h.incomingContext(e), e, new(kinds.Removals)) // these types have one page
 	}
 	table, isCached := h.dedupTable(e)
 	if table != nil { // the call has a request ID, so a retry must not run it again

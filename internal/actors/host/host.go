@@ -235,6 +235,7 @@ func (i *instance) runLocked(e *protocol.Execute) (x *protocol.Executed) {
 		i.Discard()
 	}
 	x = i.h.finishWrite(e, i.h.dispatch(e, i))
+	i.removals.Note(e, x.Changes)
 	_, isActive := e.State.Get(protocol.ActivePage)
 	if isActive && !x.Stop && protocol.MethodOf(e.Method).RunsStoredWork {
 		// A key with the @active marker must run. These methods may have run no handler, which

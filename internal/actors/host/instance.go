@@ -52,8 +52,9 @@ type instance struct {
 	hasWork    bool          // the last message left work for Run
 	changed    chan struct{} // see Turn.Changed; capacity 1, or nil
 
-	timers map[string]*timer
-	jobs   jobs
+	timers   map[string]*timer
+	jobs     jobs
+	removals kinds.Removals
 
 	isStale    atomic.Bool             // the next message must load st again
 	passed     atomic.Pointer[any]     // see Turn.PassToRun
@@ -167,7 +168,7 @@ func (i *instance) endTurn(ctx *turnCtx) {
 func (i *instance) runWithoutLoading(ctx *turnCtx, e *protocol.Execute) *protocol.Executed {
 	switch e.Method {
 	case protocol.WatchMethod:
-		return i.h.runWatch(ctx, e)
+		return i.h.runWatch(ctx, e, &i.removals)
 	case holdsMethod:
 		return i.runHolds(e)
 	case skipIndexesMethod:

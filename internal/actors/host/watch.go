@@ -36,9 +36,9 @@ func (h *Host) addChangeMessages(e *protocol.Execute, x *protocol.Executed) {
 }
 
 // runWatch handles a message from a watcher, wrapped in the Incoming interceptors.
-func (h *Host) runWatch(ctx context.Context, e *protocol.Execute) (x *protocol.Executed) {
+func (h *Host) runWatch(ctx context.Context, e *protocol.Execute, removals *kinds.Removals) (x *protocol.Executed) {
 	err := h.intercept(ctx, &e.Request, func() error {
-		x = kinds.RunWatch(e)
+		x = removals.RunWatch(e)
 		return nil
 	})
 	if err != nil {
@@ -48,8 +48,8 @@ func (h *Host) runWatch(ctx context.Context, e *protocol.Execute) (x *protocol.E
 }
 
 // Intercept applies the member's incoming interceptors to a request that no actor runs, such as a
-// listing of keys. f answers the request. The result describes the error, and is the zero value if
-// there is none.
+// listing of keys, or a shared poll. f answers the request. The result describes the error, and is the
+// zero value if there is none.
 func (h *Host) Intercept(q *protocol.Request, f func() error) protocol.Result {
 	e := &protocol.Execute{Request: *q}
 	if err := h.intercept(h.incomingContext(e), q, f); err != nil {

@@ -115,10 +115,12 @@ func FuzzParse(f *testing.F) {
 func FuzzWatch(f *testing.F) {
 	f.Add([]byte("1.2.3@m"))
 	f.Add(make([]byte, etagBytes))
+	f.Add(DeltaRequest{Waits: true}.Append(nil))
 	f.Add(RunWatch(&protocol.Execute{State: protocol.NewPages([]protocol.Page{{Name: "N", Data: []byte{1}}})}).Body)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		ParseStamp(string(b))
 		RunWatch(&protocol.Execute{Request: protocol.Request{Body: b}})
+		ApplyDelta(make([]byte, etagBytes), b)
 		state, _ := ParseWatchedState(b)
 		if len(state.Pages) > len(b) {
 			t.Errorf("%d bytes have %d pages", len(b), len(state.Pages))

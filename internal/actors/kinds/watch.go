@@ -20,7 +20,7 @@ import (
 //
 // While the two ETags are equal, the request waits. Its answer is empty if the wait times out. The
 // request is an ordinary read, which a quorum confirms. So a watcher sees only committed states,
-// and never an older one after a newer one.
+// and never an older one after a newer one. delta.go adds a request for only the changes.
 
 // etagBytes is the length of an ETag.
 const etagBytes = 8
@@ -33,13 +33,14 @@ type WatchedState struct {
 
 // RunWatch answers a watcher with the current state of the key. If the watcher already has that
 // state, the message waits for a change.
-func RunWatch(e *protocol.Execute) *protocol.Executed {
-	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
+func RunWatch(e *protocol.Execute) *protocol.Executed { return new(Removals).RunWatch(e) }
+
+// runWholeWatch answers a request that has at most an ETag.
+func runWholeWatch(e *protocol.Execute) *protocol.Executed {
 	if n := len(e.Body); n != 0 && n != etagBytes {
-		x.AppCode = protocol.AppInvalid
-		x.Text = fmt.Sprintf("watch request is %d bytes, want 0 or %d", n, etagBytes)
-		return x
+		return invalidWatch(e)
 	}
+	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
 	etag := etagOf(e.State)
 	if bytes.Equal(etag, e.Body) {
 		x.Waits = true
@@ -48,12 +49,23 @@ func RunWatch(e *protocol.Execute) *protocol.Executed {
 	x.Body = etag
 	for p := range e.State.Each() {
 		if IsWatchedPage(p.Name) {
-			x.Body = binenc.Append(x.Body, p.Name)
-			x.Body = binenc.Append(x.Body, p.Data)
+			x.Body = appendPage(x.Body, p.Name, p.Data)
 		}
 	}
 	return x
 }
+
+func invalidWatch(e *protocol.Execute) *protocol.Executed {
+	return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: protocol.AppInvalid,
+		Text: fmt.Sprintf("cannot decode %d bytes as the request of a watcher", len(e.Body))}
+}
+
+func appendPage(dst []byte, name string, data []byte) []byte {
+	return binenc.Append(binenc.Append(dst, name), data)
+}
+
+// ETagIn returns a copy of the ETag of an encoded state.
+func ETagIn(state []byte) []byte { return bytes.Clone(state[:min(len(state), etagBytes)]) }
 
 // etagOf hashes the names and stamps of the pages that watchers see. The stamp of the key would not
 // do: it also changes with each new activation, and with each write of an internal page.

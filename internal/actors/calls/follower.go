@@ -1,0 +1,165 @@
+package calls
+
+import (
+	"cmp"
+	"context"
+
+	"chainmail/engine/protocol"
+	"chainmail/rpc"
+)
+
+// All followers of a key in one process share one long poll. No goroutine makes it. Each follower makes
+// its own call, which passes the outgoing interceptors and Admit. Below these, one of the calls goes to
+// the owner, and the others wait for its answer. So a follower that does not read has no call, and
+// nobody waits for it.
+//
+// A newcomer first reads by itself, without waiting. So the owner has admitted it, and it sees
+// its own writes. For an answer that a follower has not read by itself, its member runs the incoming
+// interceptors. A client has none, so there only calls with equal metadata share a poll.
+
+// A Cache is what a process keeps of a key for its followers: the latest state, or the recent entries of
+// a log. It is immutable.
+type Cache interface {
+	// Merge returns the cache with what is still valid in an older one of the same epoch.
+	Merge(older Cache) Cache
+	// Trim returns a cache of at most maxBytes that has the same end, so that a poll can continue from it.
+	Trim(maxBytes int) Cache
+	// Size returns the bytes of memory that it holds.
+	Size() int
+}
+
+// Lookup says where a Cursor is in a Cache.
+type Lookup uint8
+
+const (
+	Outside Lookup = iota // the cache does not have what comes next
+	Behind                // the cache has something that the follower has not seen
+	AtEnd                 // the follower has seen all of it
+)
+
+// A Cursor is the position of one follower. It moves only between calls of Follower.Next.
+type Cursor interface {
+	// Find looks for the position in c. If it is Behind, answer has what the follower has not seen.
+	Find(c Cache) (answer []byte, at Lookup)
+	// Fetch reads what follows base, or the position if base is nil. With waits, that is a long poll.
+	// The result is not nil, also if there is nothing new.
+	Fetch(base Cache, waits bool, send func(Call) (protocol.Result, error)) (Cache, error)
+}
+
+// Follower reads one key again and again, and shares its polls with the other followers in its
+// process. It is not safe for concurrent use, and must be closed.
+type Follower struct {
+	Cursor Cursor
+	Part   string // tells the things apart that one method reads from one key, such as its logs
+
+	poll *sharedPoll // nil before the first call
+	// isSynced reports that the cache of poll is at least as new as this follower's start, and as each of
+	// its answers. Until then it must not use the cache, or it could go back.
+	isSynced bool
+}
+
+// Next returns what follows the cursor, and is like Poll otherwise. c needs no body. The answer is empty if
+// nothing has changed for a few seconds. It must not be modified.
+func (f *Follower) Next(ctx context.Context, s Sender, c Call) ([]byte, error) {
+	c.follower = f
+	return Poll(ctx, s, c)
+}
+
+// Close releases the follower's part in the shared poll.
+func (f *Follower) Close() {
+	if f.poll != nil {
+		f.poll.leave()
+		f.poll = nil
+	}
+}
+
+// Receiver runs a member's incoming interceptors around f. *host.Host implements it.
+type Receiver interface {
+	Intercept(q *protocol.Request, f func() error) protocol.Result
+}
+
+// follow answers the call of a follower, from the cache, from the poll of another follower, or by a read.
+func (x *Caller) follow(ctx context.Context, e *exchange) error {
+	if err := x.Admit(ctx, &e.Call, e.handler != nil); err != nil {
+		return err
+	}
+	f := e.follower
+	id := pollID{key: e.Key, method: e.Method, part: f.Part}
+	if x.Receiver == nil {
+		id.metadata = e.Metadata
+	}
+	x.Polls.join(f, id)
+	for {
+		action, r := f.poll.plan(f)
+		switch action {
+		case fetch:
+			if err := x.fetch(ctx, e, r); err != nil {
+				return err
+			}
+		case await:
+			select {
+			case <-r.done:
+			case <-ctx.Done():
+				return x.notSent(rpc.ErrUnavailable, &e.Call, "the poll of the key has no answer: %v", ctx.Err())
+			}
+			// The error may be that of one follower or of all, so each finds out for itself.
+			f.isSynced = f.isSynced && !r.isRefused
+		}
+		answer, at := find(f.Cursor, r.merged)
+		if action == fetch && at == Outside {
+			answer, at = find(f.Cursor, r.fetched)
+		}
+		hasAnswer := at == Behind || at == AtEnd && r.waits
+		switch {
+		case hasAnswer && action == fetch:
+			e.result = protocol.Result{Body: answer}
+			return nil
+		case hasAnswer && f.isSynced:
+			return x.receive(e, answer)
+		}
+	}
+}
+
+func find(cursor Cursor, c Cache) (answer []byte, at Lookup) {
+	if c == nil {
+		return nil, Outside
+	}
+	return cursor.Find(c)
+}
+
+// fetch makes the read r on behalf of the call e, and adds its answer to the cache.
+func (x *Caller) fetch(ctx context.Context, e *exchange, r *read) (err error) {
+	f := e.follower
+	r.fetched, err = f.Cursor.Fetch(r.base, r.waits, func(c Call) (protocol.Result, error) {
+		own := exchange{Call: e.Call, handler: e.handler}
+		own.Key = c.Key
+		own.Method = c.Method
+		own.Body = c.Body
+		err := x.retry(ctx, &own)
+		if c.Key == e.Key { // and not a segment, to which the key has redirected the read
+			r.stamp = own.result.Stamp
+		}
+		return own.result, err
+	})
+	if err != nil {
+		r.fetched = nil
+		r.isRefused = !mayRepeat(err)
+	}
+	f.poll.finish(r)
+	if err == nil {
+		f.isSynced = r.merged != nil
+	}
+	return err
+}
+
+// receive completes the call e with an answer that another call has read, if the incoming interceptors agree.
+func (x *Caller) receive(e *exchange, answer []byte) error {
+	e.result = protocol.Result{}
+	if x.Receiver != nil {
+		e.result = x.Receiver.Intercept(&e.Request, func() error { return nil })
+	}
+	if e.result.Code == protocol.CodeOK {
+		e.result.Body = answer
+	}
+	return ResultError(e.Key, cmp.Or(e.Shown, e.Method), &e.result)
+}
