@@ -64,6 +64,7 @@ var layers = []layer{
 	{packages: actors + "/messages " + actors + "/changes"},
 	{packages: "internal/snapshot"},
 	{packages: actors + "/calls", hidden: "engine engine/core coordinator"},
+	{packages: actors + "/logs", hidden: "engine engine/core coordinator"},
 	{packages: actors + "/host", hidden: "engine engine/core coordinator"},
 	{packages: "actor", hidden: "engine engine/core engine/protocol coordinator " + actors + "/kinds " + actors + "/dedup " +
 		actors + "/due"},

@@ -16,6 +16,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
@@ -170,7 +171,8 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing)), flaw: x.flaw()}}
 	// restoreAll resumes what it pauses, so it must not touch a pause that was there before. A single
 	// key is restored in one write, and needs no pause, unless an imported record could send it a call before.
-	needsPause := (len(args) < 3 || x.hasImports) && !p.Delivery.Paused && !o.DryRun
+	// Nor may the key of a log send to segments that are not restored yet.
+	needsPause := (len(args) < 3 || x.hasImports || x.hasType(protocol.IsSegmentType)) && !p.Delivery.Paused && !o.DryRun
 	if err := r.restoreAll(ctx, x, want, needsPause); err != nil {
 		return restored{}, err
 	}
@@ -191,7 +193,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 }
 
 // isSelected reports whether the arguments [TYPE [KEY]] select a saved key. They also select the records with
-// the outcomes of those actors, without which a repeated call would run again.
+// the outcomes of those actors, without which a repeated call would run again, and the segments of their logs.
 func isSelected(k snapshot.Key, only []string) bool {
 	if len(only) == 0 {
 		return true
@@ -204,7 +206,8 @@ func isSelected(k snapshot.Key, only []string) bool {
 	isOldRecord := k.Type == protocol.OutcomeType && strings.HasPrefix(k.Key, dedup.RecordPrefix(actor))
 	receiver, isPending := pendingCall(k)
 	key := protocol.Key{Type: k.Type, Name: k.Key}
-	return isNamed(key) || isNamed(key.Actor()) || isOldRecord || isPending && isNamed(receiver)
+	isSegment := k.Type == actor.Type+protocol.SegmentSuffix && (len(only) == 1 || strings.HasPrefix(k.Key, logs.SegmentPrefix(actor.Name)))
+	return isNamed(key) || isNamed(key.Actor()) || isSegment || isOldRecord || isPending && isNamed(receiver)
 }
 
 // isOfAnyActor reports whether k is an imported outcome. That does not name its actor, so it may be that of a
@@ -275,12 +278,17 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 	}
 	// The records of outcomes come first. A restored actor may get the repeat of a call with an
 	// idempotency key, which would otherwise count as new.
-	hasRecords := slices.ContainsFunc(x.Types, func(t typeContent) bool { return protocol.IsRecordType(t.Type) })
-	if err == nil && hasRecords {
+	if err == nil && x.hasType(protocol.IsRecordType) {
 		err = r.restoreRecords(ctx, x, want)
 	}
 	if err == nil {
-		err = r.restore(ctx, x.File, r.options, func(k snapshot.Key) bool { return !protocol.IsRecordType(k.Type) && want(k) })
+		err = r.restore(ctx, x.File, r.options, func(k snapshot.Key) bool {
+			return !protocol.IsRecordType(k.Type) && !protocol.IsSegmentType(k.Type) && want(k)
+		})
+	}
+	// The segments of logs come last, because each accepts only what its key lists.
+	if err == nil && x.hasType(protocol.IsSegmentType) {
+		err = r.restore(ctx, x.File, r.options, func(k snapshot.Key) bool { return protocol.IsSegmentType(k.Type) && want(k) })
 	}
 	// After an error, messages stay paused, because some keys are not restored yet.
 	if err == nil && pause {

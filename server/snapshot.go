@@ -69,6 +69,10 @@ func (x *content) add(k snapshot.Key) {
 	x.Types[i].Bytes += snapshot.Size(k)
 }
 
+func (x *content) hasType(matches func(typ string) bool) bool {
+	return slices.ContainsFunc(x.Types, func(t typeContent) bool { return matches(t.Type) })
+}
+
 // flaw returns an error if a restore of the snapshot may break guarantees, although it writes all keys.
 func (x *content) flaw() error {
 	const hint = "use another snapshot if you have one"
@@ -277,7 +281,8 @@ func (s *saver) describeCluster(ctx context.Context, head *snapshot.Head) error 
 		return err
 	}
 	if len(s.only) > 0 {
-		types = slices.Clone(s.only)
+		isOther := func(typ string) bool { return !slices.Contains(s.only, strings.TrimSuffix(typ, protocol.SegmentSuffix)) }
+		types = append(slices.DeleteFunc(types, isOther), s.only...) // with the segments of their logs
 	}
 	head.SavedTypes = slices.Compact(slices.Sorted(slices.Values(append(types, protocol.OutcomeType))))
 	head.Cluster = p.ClusterID

@@ -21,6 +21,7 @@ const (
 	OfCodec   = "the codec"       // its Kind is the name of the codec
 	OfMessage = "the message of " // followed by the name of the method
 	OfAnswer  = "the answer of "  // likewise
+	OfEntries = "the entries of " // followed by the name of a log
 
 	KindStruct    = "struct"
 	KindList      = "list"

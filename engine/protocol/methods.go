@@ -121,6 +121,9 @@ var internalMethods = map[string]Method{
 	DeleteMethod:  {BypassesActor: true, FreesMemory: true},
 	WatchMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
 		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
+	ReadLogMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
+		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
+	ReadSegmentMethod: {IsOpenToClients: true, PublicName: "watch"},
 
 	ResumeMethod:  {IsDelivery: true, BypassesActor: true, IsUncounted: true, ReadsLocally: true},
 	NotifyMethod:  {IsDelivery: true, BypassesActor: true, DelaysEviction: true, IsHint: true, Admission: AdmitUpToHalf},

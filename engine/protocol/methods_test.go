@@ -3,7 +3,8 @@ package protocol
 import "testing"
 
 func TestClientsMaySendOnlyWatchesAndScans(t *testing.T) {
-	permissions := map[string]string{"@watch": "watch", "@list": "watch", "@changes": "watch", "@find:age": "find:age"}
+	permissions := map[string]string{"@watch": "watch", "@list": "watch", "@changes": "watch", "@find:age": "find:age",
+		"@log": "watch", "@log.segment": "watch"}
 	names := []string{"", "@", "@find", "@find:age", "@msg.unknown", "@do", "watch"}
 	for name := range internalMethods {
 		names = append(names, name)

@@ -7,16 +7,22 @@ import (
 	"strings"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/binenc"
 	"chainmail/rpc"
 )
 
 // Called returns the type, key and method of a request as authorization and interceptors see them.
-// The method of a watcher's message or of a listing is "watch".
+// The method of a watcher's message, of a listing or of a read of a log is "watch".
 func Called(q *protocol.Request) rpc.Message {
 	method := cmp.Or(protocol.MethodOf(q.Method).PublicName, q.Method)
 	m := rpc.Message{Type: q.Key.Type, Key: shownKey(q).Name, Method: method}
 	if strings.HasPrefix(q.Method, protocol.FindMethodPrefix) { // an index query may return any key
 		m.Key = "*"
+	}
+	if q.Method == protocol.ReadSegmentMethod && protocol.IsSegmentType(m.Type) { // it answers only for the key of its log
+		body := binenc.NewReader(q.Body)
+		m.Type = strings.TrimSuffix(m.Type, protocol.SegmentSuffix)
+		m.Key = body.Text()
 	}
 	return m
 }

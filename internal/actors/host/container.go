@@ -10,17 +10,18 @@ import (
 	"chainmail/internal/actors/codec"
 )
 
-// Container links a collection in an actor's state (an actor.Map, List or Blob) to the pages that
+// Container links a collection in an actor's state (an actor.Map, List, Blob or Log) to the pages that
 // store its entries. These types embed it under an unexported alias, which lets this package find
-// them in a state by reflection. K is the type of a Map's keys, or ListKey or BlobKey. V is the
+// them in a state by reflection. K is the type of a Map's keys, or ListKey, BlobKey or LogKey. V is the
 // type of the values.
 type Container[K, V any] struct{ p *Pages }
 
-// ListKey and BlobKey are marker types: as the key type of a Container, they make it an actor.List
-// or an actor.Blob. Both kinds have a header page, whose name is empty.
+// ListKey, BlobKey and LogKey are marker types: as the key type of a Container, they make it an actor.List,
+// an actor.Blob or an actor.Log. These kinds have a header page, whose name is empty.
 type (
 	ListKey struct{}
 	BlobKey struct{}
+	LogKey  struct{}
 )
 
 // MaxBlob is the maximum size of an actor.Blob that is not part of an actor's state. It bounds
@@ -44,6 +45,7 @@ type anyContainer interface {
 const (
 	blobLayout      = "blob"
 	listLayout      = "list"
+	logLayout       = "log"
 	intMapLayout    = "map of int"
 	uintMapLayout   = "map of uint"
 	stringMapLayout = "map of string"
@@ -64,6 +66,8 @@ func (c *Container[K, V]) layout() string {
 		return listLayout
 	case k.Type() == reflect.TypeFor[BlobKey]():
 		return blobLayout
+	case k.Type() == reflect.TypeFor[LogKey]():
+		return logLayout
 	case k.CanInt():
 		return intMapLayout
 	case k.CanUint():

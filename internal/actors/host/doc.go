@@ -30,6 +30,7 @@
 //	settle.go                                 keeps the fields in memory as their pages have them
 //	container.go, pages.go                    a Map, List or Blob, and its pages
 //	header.go, names.go                       the bounds of a List or Blob; the sorted names of entries
+//	log.go                                    a Log; package logs has its pages and its segments
 //	migrate.go, migrateidle.go                schema versions; the conversion of idle keys
 //	index.go, indexbuild.go                   secondary indexes in each write, and for existing keys
 //	trial.go, meaning.go                      tries both on stored states; the fields that Migrate changes

@@ -173,7 +173,7 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		// If earlier reminders must run first, dispatch keeps the callers away.
 		h.stats.Expired.Add(1)
 		return h.finishWrite(e, messages.Expire(e, h.env(nil)))
-	case e.Method == protocol.RestoreMethod && h.hasType(e.Key.Type):
+	case e.Method == protocol.RestoreMethod && h.hasType(e.Key.Type) && !protocol.IsSegmentType(e.Key.Type):
 		return h.restore(d, e)
 	case e.Method == protocol.DeleteMethod && h.hasType(e.Key.Type):
 		return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return runDelete(d, e) }))

@@ -14,6 +14,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
 	"chainmail/internal/syncx"
@@ -166,6 +167,9 @@ func (i *instance) endTurn(ctx *turnCtx) {
 // runWithoutLoading runs the internal methods that must not load the actor, because loading could
 // change its state, or fail. It returns nil for all other messages.
 func (i *instance) runWithoutLoading(ctx *turnCtx, e *protocol.Execute) *protocol.Executed {
+	if logs.IsMethod(e.Method) || protocol.IsSegmentType(e.Key.Type) && e.Method == protocol.RestoreMethod {
+		return i.runLog(ctx, e)
+	}
 	switch e.Method {
 	case protocol.WatchMethod:
 		return i.h.runWatch(ctx, e, &i.removals)

@@ -12,6 +12,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 )
 
 // schemaPage is the name of the page that holds a state's schema version.
@@ -237,7 +238,7 @@ func (s *state) keepUnknownFields() {
 // has reports whether the named page stores the state field f, or a part of it.
 func (f *field) has(page string) bool {
 	if f.isContainer {
-		return strings.HasPrefix(page, f.name+"/")
+		return strings.HasPrefix(page, f.name+"/") || f.isLog && strings.HasPrefix(page, logs.PagePrefix(f.name))
 	}
 	return page == f.name
 }

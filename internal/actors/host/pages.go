@@ -9,7 +9,7 @@ import (
 	"chainmail/internal/actors/codec"
 )
 
-// Pages is the storage of one Map, List or Blob in an actor's state: those pages of the key whose
+// Pages is the storage of one Map, List, Blob or Log in an actor's state: those pages of the key whose
 // names begin with the name of its field. Changes are collected until they are committed or
 // undone.
 type Pages struct {
@@ -55,8 +55,10 @@ func (p *Pages) Field() string { return strings.TrimSuffix(p.prefix, "/") }
 func (p *Pages) MaxBytes() int64 { return cmp.Or(p.maximum, MaxBlob) }
 
 // Get returns the content of a page, and reports whether it exists.
-func (p *Pages) Get(name string) ([]byte, bool) {
-	name = p.prefix + name
+func (p *Pages) Get(name string) ([]byte, bool) { return p.Page(p.prefix + name) }
+
+// Page is Get for the whole name of a page. A Log has pages under two prefixes.
+func (p *Pages) Page(name string) ([]byte, bool) {
 	if b, ok := p.dirty[name]; ok {
 		return b, b != nil
 	}
@@ -68,14 +70,19 @@ func (p *Pages) Get(name string) ([]byte, bool) {
 
 // Put writes a page. A nil b removes it.
 func (p *Pages) Put(name string, b []byte) {
+	p.updateIndex(name, b != nil)
+	p.SetPage(p.prefix+name, b)
+}
+
+// SetPage is Put for the whole name of a page. It does not update Names.
+func (p *Pages) SetPage(name string, b []byte) {
 	if p.frozen {
 		p.writtenFrozen = true
 	}
 	if p.dirty == nil {
 		p.dirty = map[string][]byte{}
 	}
-	p.updateIndex(name, b != nil)
-	p.dirty[p.prefix+name] = b
+	p.dirty[name] = b
 }
 
 // Replace writes the encoded value of a Map or List entry. It preserves those struct fields of the

@@ -31,6 +31,11 @@ type shape struct {
 func (d *Type) storedFields() []membership.Field {
 	name := map[codec.Codec]string{codec.CBOR: "CBOR", codec.JSON: "JSON", nil: "custom"}[codec.Base(d.Codec)]
 	all := append(d.stateFields(), membership.Field{Of: membership.OfCodec, Kind: name})
+	for _, f := range d.plan {
+		if f.isLog { // Migrate does not convert its entries
+			all = append(all, d.fieldsOf(membership.OfEntries+f.name, f.elem)...)
+		}
+	}
 	for _, m := range d.Methods() {
 		if m.IsGetter { // its answer changes with the schema version; see Method.do
 			continue
@@ -66,7 +71,7 @@ func (d *Type) stateFields() []membership.Field {
 			continue
 		}
 		s.add(f.name, fmt.Sprintf(membership.KindContainer, reflect.New(t).Interface().(anyContainer).layout()))
-		if f.elem != nil {
+		if f.elem != nil && !f.isLog {
 			s.addEncoded(f.name+"[]", f.elem)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
 )
 
@@ -26,11 +27,19 @@ type ContainerSummary struct {
 	Pages int `json:"pages"`
 }
 
+// LogSummary stands for a Log in the result of ShowState.
+type LogSummary struct {
+	First uint64 `json:"first"`
+	Next  uint64 `json:"next"`
+}
+
 // ShownTypes yields the JSON name and the type of each field in the result of ShowState.
 func (d *Type) ShownTypes(yield func(string, reflect.Type) bool) {
 	for _, f := range d.plan {
 		t := d.State.FieldByIndex(f.index).Type
-		if f.isContainer {
+		if f.isLog {
+			t = reflect.TypeFor[LogSummary]()
+		} else if f.isContainer {
 			t = reflect.TypeFor[ContainerSummary]()
 		}
 		if f.jsonName != "" && !yield(f.jsonName, t) {
@@ -55,11 +64,14 @@ func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 	}
 	out := map[string]any{}
 	for _, f := range fields {
-		if f.Container != "" {
+		switch f.Container {
+		case "":
+			out[f.Name], err = f.Value()
+		case logLayout:
+			out[f.Name], err = f.logSummary()
+		default:
 			out[f.Name] = ContainerSummary{len(f.entryNames())}
-			continue
 		}
-		out[f.Name], err = f.Value()
 		if err != nil {
 			return nil, err
 		}
@@ -71,7 +83,7 @@ func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 // represent are shown as text, unless they may have hidden fields.
 type ShownField struct {
 	Name      string
-	Container string // "map", "list" or "blob"; "" for other fields
+	Container string // "map", "list", "blob" or "log"; "" for other fields
 
 	d      *Type
 	field  field
@@ -142,9 +154,18 @@ func (f *ShownField) Value() (json.RawMessage, error) {
 	return f.showPage(f.field.name, f.d.State.FieldByIndex(f.field.index).Type)
 }
 
-// Len returns the number of entries of a map or a list, or the bytes of a blob. It fails if the header of
-// a list or a blob cannot be decoded, or if a list lacks elements.
+func (f *ShownField) logSummary() (LogSummary, error) {
+	b, err := logs.BoundsOf(&Pages{dirty: f.pages}, f.field.name)
+	return LogSummary{b.First, b.Next}, err
+}
+
+// Len returns the number of entries of a map, a list or a log, or the bytes of a blob. It fails if a header
+// cannot be decoded, or if a list lacks elements.
 func (f *ShownField) Len() (int64, error) {
+	if f.field.isLog {
+		bounds, err := f.logSummary()
+		return int64(bounds.Next - bounds.First), err
+	}
 	entries := int64(len(f.entryNames()))
 	if f.layout != blobLayout && f.layout != listLayout {
 		return entries, nil
@@ -187,8 +208,12 @@ func (f *ShownField) HasPage(name string) bool { return strings.HasPrefix(name, 
 
 func (f *ShownField) prefix() string { return f.field.name + "/" }
 
-// entryNames returns the names of the pages that hold a container's entries, unsorted.
+// entryNames returns the names of the pages that hold a container's entries, unsorted. Those of a log
+// are only for Log.Read.
 func (f *ShownField) entryNames() (names []string) {
+	if f.field.isLog {
+		return nil
+	}
 	prefix := f.prefix()
 	for name := range f.pages {
 		isHeader := name == prefix && f.layout != stringMapLayout

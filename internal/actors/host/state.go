@@ -21,6 +21,7 @@ type field struct {
 	jsonName     string // in ShowState; "" if the tag json:"-" hides it
 	index        []int  // see reflect.Value.FieldByIndex
 	isContainer  bool
+	isLog        bool          // it is a container too
 	isComparable bool          // comparing with == detects every change, see codec.IsComparable
 	hasCache     bool          // the state has fields that are not stored, and that may point into this one
 	page         *codec.Page   // encodes it, or a container's values; nil for a Blob
@@ -88,6 +89,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		// lose its other fields.
 		if c, ok := reflect.New(f.Type).Interface().(anyContainer); ok && isOnlyContainer(f.Type) {
 			x.isContainer = true
+			x.isLog = c.layout() == logLayout
 			x.elem = c.elem()
 			pageType = x.elem
 		} else if f.Type.Kind() == reflect.Struct && hasContainer(f.Type) {
@@ -107,7 +109,9 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 					f.Name, t, why)
 			}
 			x.page = codec.PageOf(d.Codec, pageType)
-			x.merger = codec.MergerOf(d.Codec, pageType)
+			if !x.isLog { // its entries are never written again
+				x.merger = codec.MergerOf(d.Codec, pageType)
+			}
 		}
 		x.isComparable = !x.isContainer && codec.IsComparable(f.Type)
 		d.plan = append(d.plan, x)
@@ -431,7 +435,9 @@ func (s *state) isReplaced(i int) bool { return *s.container(i).slot() != s.cont
 func (s *state) rewriteReplaced() {
 	var replaced []int
 	for i, f := range s.d.plan {
-		if f.isContainer && s.isReplaced(i) {
+		if f.isLog {
+			s.replaceLog(i)
+		} else if f.isContainer && s.isReplaced(i) {
 			replaced = append(replaced, i)
 			if old := *s.container(i).slot(); old != nil {
 				attach(s.container(i), old.detachedLike())

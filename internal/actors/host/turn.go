@@ -233,6 +233,13 @@ func (t *Turn) end() {
 	t.ended = true
 }
 
+// isRunning reports whether the turn belongs to a handler that has not returned.
+func (t *Turn) isRunning() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !t.isBackground && !t.ended
+}
+
 // beginQuery makes the turn read-only.
 func (t *Turn) beginQuery() {
 	t.mu.Lock()

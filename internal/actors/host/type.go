@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 	"chainmail/rpc"
 )
 
@@ -59,7 +60,7 @@ type Type struct {
 	methods   map[string]*Method
 	indexes   []*Index
 	claims    *Type // nil if isDerived; see membership.ClaimSuffix
-	isDerived bool  // its keys follow from those of another type, so a restore skips them
+	isDerived bool  // its keys serve those of another type: they are claims, or the segments of logs
 	err       error // the first error in the definition
 }
 
@@ -93,6 +94,8 @@ func (d *Type) Init() Ref {
 		d.Fail("Replicas is %d, Mailbox %d; none of them may be negative", d.Replicas, d.Mailbox)
 	case d.Pinned && d.Replicas > 1:
 		d.Fail("pinned keys have one copy, but Replicas is %d", d.Replicas)
+	case d.Pinned && d.hasLog():
+		d.Fail("a pinned type cannot have a log, whose segments are spread over the cluster; use a List")
 	case d.SchemaVersion < 0 || (d.SchemaVersion > 0) != (d.Migrate != nil):
 		d.Fail("SchemaVersion is %d, and Migrate is set: %t; a type has both, with a SchemaVersion above 0, or none",
 			d.SchemaVersion, d.Migrate != nil)
@@ -172,7 +175,7 @@ func (r Ref) definition() *Type { return r.d }
 func TypeOf(t Definer) *Type { return t.definition() }
 
 // TypesOf returns the definitions of an application's types, and those for the claims of their unique
-// indexes. It fails if one is invalid, or if two have the same name.
+// indexes and for the segments of their logs. It fails if one is invalid, or if two have the same name.
 func TypesOf[D Definer](types []D) (out []*Type, err error) {
 	for _, t := range types {
 		if v := reflect.ValueOf(t); !v.IsValid() || v.IsZero() || t.definition() == nil {
@@ -182,6 +185,9 @@ func TypesOf[D Definer](types []D) (out []*Type, err error) {
 		registered := []*Type{d}
 		if d.hasUniqueIndex() {
 			registered = append(registered, d.claims)
+		}
+		if d.hasLog() {
+			registered = append(registered, newSegmentType(d))
 		}
 		for _, d := range registered {
 			hasSameName := func(o *Type) bool { return o.Name == d.Name }
@@ -271,6 +277,9 @@ func CoreTypes(types []*Type) map[string]protocol.TypeConfig {
 // plainQueries returns the names of the queries that only read the stored state. There are none if
 // loading the actor runs code that may rely on being its only activation.
 func (d *Type) plainQueries() (names []string) {
+	if protocol.IsSegmentType(d.Name) {
+		return []string{protocol.ReadSegmentMethod, logs.OwnReadMethod}
+	}
 	runsWhenLoaded := d.Run != nil && d.HasWork == nil
 	if runsWhenLoaded || d.OnActivate != nil || d.OnDeactivate != nil {
 		return nil

@@ -6,6 +6,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
 )
 
@@ -16,13 +17,15 @@ type Feed struct {
 	Message func(key, stamp string, pages map[string][]byte) messages.Message
 }
 
-// addChangeMessages adds to a write what tells others about it: durable messages for change feeds and for
-// releasing values of unique indexes.
+// addChangeMessages adds to a write what tells others about it: durable messages for change feeds, for
+// releasing values of unique indexes, and for the segments of logs.
 func (h *Host) addChangeMessages(e *protocol.Execute, x *protocol.Executed) {
 	if len(x.Changes) == 0 {
 		return
 	}
-	all := h.releases(e, x.Changes)
+	changes, all := logs.Maintain(e, x.Changes, h.Now)
+	x.Changes = append(x.Changes, changes...)
+	all = append(all, h.releases(e, x.Changes)...)
 	if feeds := h.feeds[e.Key.Type]; len(feeds) > 0 {
 		if pages, hasChanged := kinds.WatchedAfter(e, x); hasChanged {
 			for _, feed := range feeds {

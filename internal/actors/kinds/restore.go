@@ -48,8 +48,8 @@ func AppendRestore(b []byte, pages map[string][]byte, o RestoreOptions) []byte {
 	return b
 }
 
-// parseRestore decodes the result of AppendRestore. It reports false unless that has valid pages.
-func parseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool) {
+// ParseRestore decodes the result of AppendRestore. It reports false unless that has valid pages.
+func ParseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool) {
 	r := binenc.NewReader(body)
 	o.Overwrite = r.Byte() == 1
 	o.DryRun = r.Byte() == 1
@@ -79,7 +79,7 @@ type NewerSends func(state, saved protocol.Pages) (stamps map[string]bool)
 // keeps its terms, but counts as unindexed until the runner has brought them up to date.
 func RunRestore(e *protocol.Execute, maxVersion int, now due.Wall, newerSends NewerSends) *protocol.Executed {
 	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Reason: "restored"}
-	pages, o, ok := parseRestore(e.Body)
+	pages, o, ok := ParseRestore(e.Body)
 	if !ok {
 		x.AppCode = protocol.AppInvalid
 		x.Text = "the message does not have the pages of a snapshot"
@@ -182,13 +182,15 @@ func IsIndexPage(page string) bool {
 }
 
 // isEqual reports whether a key already has the given pages from a snapshot and no others, so that
-// it needs no restore. It ignores fencing tokens, the wake-up time, outcomes, and the pages of indexes and
-// of the dedup table. Unless isExact is set, the key may have more messages, such as the one with
+// it needs no restore. It ignores fencing tokens, the wake-up time, outcomes, the generations of logs, and the
+// pages of indexes and of the dedup table. Unless isExact is set, the key may have more messages, such as the one with
 // which a change feed learns of an earlier restore.
 func isEqual(state protocol.Pages, pages []protocol.Page, isExact bool) bool {
 	compared := func(name string) bool {
 		isContent := protocol.IsStatePage(name) || protocol.IsMessagePage(name)
-		return isContent && !IsIndexPage(name) && name != protocol.TokenPage && name != protocol.DuePage
+		field, isGeneration := strings.CutSuffix(name, protocol.LogGenerationSuffix)
+		isGeneration = isGeneration && state.HasPrefix(protocol.LogPrefix+field+"/")
+		return isContent && !isGeneration && !IsIndexPage(name) && name != protocol.TokenPage && name != protocol.DuePage
 	}
 	counted := func(name string) bool { return compared(name) && (isExact || !protocol.IsMessagePage(name)) }
 	now, then := 0, 0

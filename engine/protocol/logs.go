@@ -1,0 +1,21 @@
+package protocol
+
+import "strings"
+
+// Package logs implements the logs in the states of actors. The layers below it need these names.
+const (
+	// SegmentSuffix makes the name of the type whose keys are the segments of a type's logs.
+	SegmentSuffix = "@log"
+	// LogPrefix, a field's name and a slash begin the names of the internal pages of a log.
+	LogPrefix = "@log/"
+	// LogGenerationSuffix follows a field's name in that of the page with the generation of its log.
+	LogGenerationSuffix = "/generation"
+
+	// ReadLogMethod is a long poll for the entries of a log. Callers send it to the key.
+	ReadLogMethod = "@log"
+	// ReadSegmentMethod reads a segment. Its body begins with the name of the key that has the log.
+	ReadSegmentMethod = "@log.segment"
+)
+
+// IsSegmentType reports whether the keys of a type are the segments of logs.
+func IsSegmentType(typ string) bool { return strings.HasSuffix(typ, SegmentSuffix) }

@@ -1,0 +1,304 @@
+package logs
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"slices"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/binenc"
+	"chainmail/rpc"
+)
+
+const (
+	// MaxBytes is the size of a full log. Its list of segments then takes about 1.2 MiB of the state.
+	MaxBytes = 10 << 30
+	// MaxEntryBytes is the maximum size of an encoded value.
+	MaxEntryBytes = 1 << 20
+	// MaxKeyBytes is the maximum length of an entry's key.
+	MaxKeyBytes = protocol.DefaultName
+	// maxPendingRedactions bounds the head, and the answers that redirect to a segment.
+	maxPendingRedactions = 256
+)
+
+// Pages has the pages of a key by their whole names.
+type Pages interface {
+	Page(name string) ([]byte, bool)
+	SetPage(name string, data []byte) // nil removes it
+}
+
+// Field is an actor.Log, as the pages of its key store it. Its methods change the pages at once, except
+// for the head, which Save writes.
+type Field struct {
+	Log
+	name  string
+	pages Pages
+	head  fieldHead
+	err   error // about the first page that cannot be decoded
+
+	appended int64 // bytes ever appended
+}
+
+// fieldHead is the part of a log's head that watchers do not see. As it is stored, it has no offsets, and
+// its sizes are less Field.appended. So an append leaves it as it is, and writes only two pages.
+type fieldHead struct {
+	Head
+	TailFirst     uint64      `json:"TailFirst"`
+	SegmentsFirst uint64      `json:"SegmentsFirst"`
+	SegmentsNext  uint64      `json:"SegmentsNext"`
+	Redactions    uint64      `json:"Redactions"` // how many there have been
+	Pending       []Redaction `json:"Pending"`    // those whose sweeps have not ended
+}
+
+// Bounds is what everybody who sees a state knows about its log.
+type Bounds struct {
+	Generation  uint64 // 0 until the first append
+	First, Next uint64
+	appended    int64
+}
+
+// BoundsOf reads the bounds of the log in the named field.
+func BoundsOf(pages Pages, field string) (Bounds, error) {
+	generation, exists := pages.Page(field + protocol.LogGenerationSuffix)
+	if !exists {
+		return Bounds{}, nil
+	}
+	data, _ := pages.Page(field + "/")
+	r := binenc.NewReader(data)
+	b := Bounds{First: r.Number(), Next: r.Number(), appended: int64(r.Number())}
+	if !r.Whole() || b.First > b.Next || len(generation) != 8 {
+		return Bounds{}, kinds.Undecodable(field+"/", "the bounds of a log")
+	}
+	b.Generation = binary.BigEndian.Uint64(generation)
+	return b, nil
+}
+
+// PagePrefix returns how the names of a log's internal pages begin. It is also the name of its head.
+func PagePrefix(field string) string { return protocol.LogPrefix + field + "/" }
+
+// Open returns the log in the named field. If a page cannot be decoded, now or later, Save fails.
+func Open(pages Pages, field string) *Field {
+	f := &Field{name: field, pages: pages}
+	h, prefix := &f.head, PagePrefix(field)
+	b, err := BoundsOf(pages, field)
+	if data, _ := pages.Page(prefix); b.Generation != 0 && codec.CBOR.Unmarshal(data, h) != nil {
+		b, *h, err = Bounds{}, fieldHead{}, kinds.Undecodable(prefix, "the head of a log")
+	}
+	f.err = err
+	f.appended = b.appended
+	h.First, h.Next = b.First, b.Next
+	f.Log = Log{Head: &h.Head, Generation: b.Generation,
+		Segments: &pageList[Segment]{f, prefix + "s", &h.SegmentsFirst, &h.SegmentsNext, encodeSegment, parseSegment},
+		Tail:     &pageList[Batch]{f, prefix + "t", &h.TailFirst, new(b.Next), encodeBatch, parseBatch}}
+	f.resizeTail(int(b.appended))
+	return f
+}
+
+// Save writes the head of a log that exists.
+func (f *Field) Save() error {
+	if f.err != nil || f.Generation == 0 {
+		return f.err
+	}
+	bounds := binenc.AppendNumber(binenc.AppendNumber(nil, f.First), f.Next)
+	f.pages.SetPage(f.name+"/", binenc.AppendNumber(bounds, uint64(f.appended)))
+	h := f.head
+	h.First, h.Next = 0, 0
+	h.Bytes -= f.appended
+	h.TailBytes -= int(f.appended)
+	f.pages.SetPage(PagePrefix(f.name), encode(&h))
+	return nil
+}
+
+// BeginGeneration makes all cursors invalid, as part of the write with the given stamp.
+func (f *Field) BeginGeneration(write protocol.Stamp, now int64) {
+	// Nothing outlives a delete to count generations. Milliseconds sort them, and the stamp tells those
+	// of one millisecond apart.
+	const stampBits = 20
+	f.Generation = uint64(now/1e6)<<stampBits | uint64(crc32.ChecksumIEEE([]byte(write.String())))>>(32-stampBits)
+	f.SealTag = "" // the tail still has these entries, and sends them to a new segment
+	f.pages.SetPage(f.name+protocol.LogGenerationSuffix, binary.BigEndian.AppendUint64(nil, f.Generation))
+}
+
+// Refuse returns an error of the given class for a handler, which may pass it on to its caller.
+func Refuse(class rpc.Class, format string, args ...any) error {
+	return fmt.Errorf("%w: %s", class, fmt.Sprintf(format, args...))
+}
+
+// CheckBacklog returns an error if the tail was too large when the turn of e began. What the handler has appended
+// does not count, or it might never succeed.
+func (f *Field) CheckBacklog(e *protocol.Execute) error {
+	limit := max(e.MaxStateBytes/4, flushBytes)
+	if f.TailBytes < limit || Open(newWrite(e, nil), f.name).TailBytes < limit {
+		return nil
+	}
+	return Refuse(rpc.ErrOverloaded, "%d bytes of log %s wait for a segment; see: cluster messages list %s %q",
+		f.TailBytes, f.name, e.Key.Type, e.Key.Name)
+}
+
+// AppendEntry adds an entry with an encoded value.
+func (f *Field) AppendEntry(key string, value []byte, now int64) error {
+	b := Batch{Records: append(binenc.Append(nil, key), value...)}
+	switch {
+	case len(key) > MaxKeyBytes || len(value) > MaxEntryBytes:
+		return Refuse(rpc.ErrRejected, "an entry of log %s has a key of %d bytes and a value of %d; "+
+			"at most %d and %d are allowed", f.name, len(key), len(value), MaxKeyBytes, MaxEntryBytes)
+	case f.Bytes+int64(b.Size()) > MaxBytes:
+		return Refuse(rpc.ErrRejected, "log %s is full with %d GiB; call Trim, or continue in another key",
+			f.name, MaxBytes>>30)
+	}
+	f.Append(b.Records, 1, now)
+	f.appended += int64(b.Size())
+	return nil
+}
+
+// Trim removes the entries before an offset.
+func (f *Field) Trim(before uint64) {
+	f.First = max(f.First, min(before, f.Next))
+	isSealing := f.SealTag != ""
+	for n := f.Segments.First(); n < f.Segments.Next(); n++ {
+		// The reply to a store in flight calls Trim again.
+		s, _ := f.Segments.At(n)
+		if target, _ := f.target(); s.End > f.First || isSealing && n == target {
+			return
+		}
+		f.DropSegment()
+	}
+	for !isSealing && f.Tail.First() < f.First {
+		b, _ := f.Tail.PopFront()
+		f.resizeTail(-b.Size())
+	}
+}
+
+// Redaction selects the entries whose keys and values are erased.
+type Redaction struct {
+	From    uint64 `json:"From"` // the offsets From to To-1
+	To      uint64 `json:"To"`
+	IsByKey bool   `json:"IsByKey"` // only those with Key
+	Key     string `json:"Key"`
+}
+
+// apply erases b if r selects it, and reports whether b has changed.
+func (r Redaction) apply(b *Batch) bool {
+	in := binenc.NewReader(b.Records)
+	if b.Offset < r.From || b.Offset >= r.To || !in.More() || r.IsByKey && string(in.Bytes()) != r.Key {
+		return false
+	}
+	b.Records = nil
+	return true
+}
+
+// Redact erases the selected entries of the tail. For those in segments, r becomes pending.
+func (f *Field) Redact(r Redaction) error {
+	inSegments := r
+	inSegments.To = min(r.To, f.sentEnd())
+	if first, next := f.segmentNumbers(); first < next && r.From < inSegments.To && !slices.Contains(f.head.Pending, inSegments) {
+		if len(f.head.Pending) >= maxPendingRedactions {
+			return Refuse(rpc.ErrOverloaded, "%d redactions of log %s have not reached its segments yet; "+
+				"make the others in a later call", maxPendingRedactions, f.name)
+		}
+		f.head.Pending = append(f.head.Pending, inSegments)
+	}
+	for n := max(r.From, f.Tail.First()); n < min(r.To, f.Next); n++ {
+		b, _ := f.Tail.At(n)
+		if size := b.Size(); r.apply(&b) {
+			f.Tail.Set(n, b)
+			f.resizeTail(b.Size() - size)
+		}
+	}
+	f.head.Redactions++
+	return nil
+}
+
+// sentEnd returns the offset that follows the entries which were sent to segments.
+func (f *Field) sentEnd() uint64 {
+	if f.SealTag == "" {
+		return f.Tail.First()
+	}
+	return f.Tail.First() + uint64(f.SealCount)
+}
+
+// segmentNumbers returns the range of the segments that are listed, or that a store is sent to.
+func (f *Field) segmentNumbers() (first, next uint64) {
+	if f.SealTag == "" {
+		return f.Segments.First(), f.Segments.Next()
+	}
+	target, _ := f.target()
+	return f.Segments.First(), target + 1
+}
+
+// pageList is a List with a page for each element. Unlike an actor.List, it has its bounds in the head of
+// its log, and an encoding without names: each append replicates an entry, and a full log lists 21,000 segments.
+type pageList[T any] struct {
+	f           *Field
+	prefix      string
+	first, next *uint64
+	encode      func(T) []byte
+	decode      func(n uint64, data []byte) (T, bool)
+}
+
+func numbered(prefix string, n uint64) string {
+	return string(binary.BigEndian.AppendUint64([]byte(prefix), n))
+}
+
+func (l *pageList[T]) First() uint64 { return *l.first }
+
+func (l *pageList[T]) Next() uint64 { return *l.next }
+
+func (l *pageList[T]) has(n uint64) bool { return *l.first <= n && n < *l.next }
+
+func (l *pageList[T]) At(n uint64) (v T, exists bool) {
+	if !l.has(n) {
+		return v, false
+	}
+	data, _ := l.f.pages.Page(numbered(l.prefix, n))
+	v, isValid := l.decode(n, data)
+	if !isValid {
+		l.f.err = cmp.Or(l.f.err, kinds.Undecodable(l.prefix, "an element of a log"))
+	}
+	return v, true
+}
+
+func (l *pageList[T]) Set(n uint64, v T) bool {
+	if l.has(n) {
+		l.f.pages.SetPage(numbered(l.prefix, n), l.encode(v))
+	}
+	return l.has(n)
+}
+
+func (l *pageList[T]) Append(all ...T) {
+	for _, v := range all {
+		*l.next++
+		l.Set(*l.next-1, v)
+	}
+}
+
+func (l *pageList[T]) PopFront() (T, bool) {
+	v, exists := l.At(*l.first)
+	if exists {
+		l.f.pages.SetPage(numbered(l.prefix, *l.first), nil)
+		*l.first++
+	}
+	return v, exists
+}
+
+func encodeBatch(b Batch) []byte {
+	return append(binenc.AppendNumber(nil, uint64(b.Time)), b.Records...)
+}
+
+func parseBatch(offset uint64, data []byte) (Batch, bool) {
+	r := binenc.NewReader(data)
+	return Batch{Offset: offset, Count: 1, Time: int64(r.Number()), Records: r.Rest()}, !r.Bad()
+}
+
+func encodeSegment(s Segment) []byte {
+	return binenc.AppendNumber(binenc.AppendNumber(binenc.AppendNumber(nil, s.End), uint64(s.Bytes)), s.Generation)
+}
+
+func parseSegment(_ uint64, data []byte) (Segment, bool) {
+	r := binenc.NewReader(data)
+	return Segment{End: r.Number(), Bytes: int(r.Number()), Generation: r.Number()}, r.Whole()
+}

@@ -1,0 +1,253 @@
+package logs
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/messages"
+	"chainmail/internal/binenc"
+)
+
+// The internal methods of logs, besides those of package protocol. All begin with protocol.ReadLogMethod.
+const (
+	storeMethod    = "@log.store" // body: the generation, the first offset and the batches
+	storedMethod   = "@log.stored"
+	dropMethod     = "@log.drop" // body and answer: a sweep
+	droppedMethod  = "@log.dropped"
+	redactMethod   = "@log.redact" // body and answer: a sweep
+	redactedMethod = "@log.redacted"
+	listsMethod    = "@log.lists" // body: the name of a segment; answer: a listing
+	// OwnReadMethod is protocol.ReadSegmentMethod for the key's own handlers. It bypasses interceptors.
+	OwnReadMethod = "@log.own"
+)
+
+// IsMethod reports whether RunKey or RunSegment runs a method.
+func IsMethod(method string) bool { return strings.HasPrefix(method, protocol.ReadLogMethod) }
+
+// sweep is a drop or a redaction that goes from a segment down to the segment Last.
+type sweep struct {
+	Last       uint64    `json:"Last"`
+	Generation uint64    `json:"Generation"` // of the redaction
+	Redaction  Redaction `json:"Redaction"`
+}
+
+// listing is what a key expects of one of its segments. It is zero if the key does not need it.
+type listing struct {
+	Generation uint64 `json:"Generation"`
+	End        uint64 `json:"End"`
+}
+
+// write collects what logs add to one write of their key. It implements Pages.
+type write struct {
+	e        *protocol.Execute
+	base     protocol.Pages
+	changed  map[string][]byte // nil: removed
+	changes  []protocol.Change // those that SetPage has made
+	messages []messages.Message
+}
+
+// newWrite returns the pages of e's key as they are after some changes.
+func newWrite(e *protocol.Execute, changes []protocol.Change) *write {
+	w := &write{e: e, base: e.State, changed: map[string][]byte{}}
+	for _, ch := range changes {
+		if ch.Name == "" {
+			w.base = protocol.Pages{}
+			clear(w.changed)
+		}
+		w.changed[ch.Name] = ch.Data
+	}
+	return w
+}
+
+func (w *write) Page(name string) ([]byte, bool) {
+	if data, isChanged := w.changed[name]; isChanged {
+		return data, data != nil
+	}
+	return w.base.Data(name)
+}
+
+func (w *write) SetPage(name string, data []byte) {
+	// Writing the same bounds again would wake watchers, and publish to change feeds.
+	if old, _ := w.Page(name); !bytes.Equal(old, data) {
+		w.changed[name] = data
+		w.changes = append(w.changes, protocol.Change{Name: name, Data: data, Delete: data == nil})
+	}
+}
+
+// Maintain returns the page changes and the messages that must be committed with the changes of a write,
+// for the logs that it changes or removes. It needs no definition of the type, because the owner's program
+// may lack a log.
+func Maintain(e *protocol.Execute, changes []protocol.Change, now func() due.Wall) ([]protocol.Change, []messages.Message) {
+	fields := changedFields(e, changes)
+	isRestored := e.Method == protocol.RestoreMethod && due.Deletes(changes)
+	if len(fields) == 0 && !isRestored {
+		return nil, nil
+	}
+	w, at := newWrite(e, changes), int64(now())
+	if isRestored {
+		w.keepOnlyDrops(changes)
+	}
+	for _, name := range fields {
+		before, after := Open(newWrite(e, nil), name), Open(w, name)
+		if isRestored && after.Generation != 0 {
+			after.BeginGeneration(e.Next, at)
+		}
+		w.seal(after, at)
+		// The calls of the key report a page that cannot be decoded. It must not fail a delete or a restore.
+		if after.Save() == nil {
+			w.dropUnlisted(before, after)
+			w.startRedactions(before, after)
+		}
+	}
+	return w.changes, w.messages
+}
+
+// changedFields returns the names of the logs whose internal pages a write changes.
+func changedFields(e *protocol.Execute, changes []protocol.Change) (fields []string) {
+	add := func(page string) {
+		rest, isOfLog := strings.CutPrefix(page, protocol.LogPrefix)
+		if !isOfLog {
+			return
+		}
+		if field, _, _ := strings.Cut(rest, "/"); !slices.Contains(fields, field) {
+			fields = append(fields, field)
+		}
+	}
+	for _, ch := range changes {
+		add(ch.Name)
+	}
+	if due.Deletes(changes) {
+		for p := range e.State.Under(protocol.LogPrefix, "") {
+			add(p.Name)
+		}
+	}
+	return fields
+}
+
+// keepOnlyDrops removes the messages of logs from a restored key. Its own would damage the restored segments,
+// and the saved ones are of another generation. Only the drops that it had pending are sent again.
+func (w *write) keepOnlyDrops(restored []protocol.Change) {
+	for _, ch := range restored {
+		if m, _, _ := messages.Parse(ch.Name, ch.Data); IsMethod(m.Method) {
+			w.changes = append(w.changes, protocol.Change{Name: ch.Name, Delete: true})
+		}
+	}
+	for p := range w.e.State.Under(protocol.MessagePrefix, "") {
+		m, _, _ := messages.Parse(p.Name, p.Data)
+		if _, isReplaced := w.changed[p.Name]; !isReplaced && IsMethod(m.Method) {
+			w.changes = append(w.changes, protocol.Change{Name: p.Name, Delete: true})
+		}
+		if m.Method == dropMethod || m.Method == droppedMethod {
+			w.messages = append(w.messages, m)
+		}
+	}
+}
+
+func (w *write) seal(f *Field, now int64) {
+	policy := SealPolicy{Bytes: flushBytes, OutboxIsFull: w.e.MessageBytes() >= messages.MaxOutboxBytes}
+	if isDue, _ := f.SealIsDue(policy, now); !isDue {
+		return
+	}
+	n, batches := f.Seal(w.e.Next.String()) // stamps are never issued twice
+	body := append(binenc.AppendNumber(binenc.AppendNumber(nil, f.Generation), f.Tail.First()), batches...)
+	if f.err == nil {
+		w.messages = append(w.messages, messages.Message{To: SegmentKey(w.e.Key, f.name, n), Method: storeMethod, Body: body,
+			ReplyTo: storedMethod, Tag: f.SealTag})
+	}
+}
+
+// dropUnlisted drops the segments that a log had before the write, and has no longer.
+func (w *write) dropUnlisted(before, after *Field) {
+	first, next := before.segmentNumbers()
+	keptFirst, keptNext := after.segmentNumbers()
+	for _, r := range [...][2]uint64{{first, min(next, keptFirst)}, {max(first, keptNext), next}} {
+		if r[0] < r[1] {
+			w.sendSweep(dropMethod, droppedMethod, before.name, r[1]-1, sweep{Last: r[0]})
+		}
+	}
+}
+
+func (w *write) startRedactions(before, after *Field) {
+	segmentOf := func(offset uint64) uint64 {
+		listed, _, _ := after.SegmentOf(offset)
+		target, _ := after.target()
+		return min(listed, target)
+	}
+	for _, r := range after.head.Pending {
+		if before.Generation != after.Generation || !slices.Contains(before.head.Pending, r) {
+			w.sendSweep(redactMethod, redactedMethod, after.name, segmentOf(r.To-1), sweep{segmentOf(r.From), after.Generation, r})
+		}
+	}
+}
+
+func (w *write) sendSweep(method, replyTo, field string, segment uint64, s sweep) {
+	w.messages = append(w.messages,
+		messages.Message{To: SegmentKey(w.e.Key, field, segment), Method: method, Body: encode(&s), ReplyTo: replyTo})
+}
+
+// RunKey runs a method of logs on their key. It must bypass the actor: a reply to an ordinary handler would
+// create a deleted key again, run OnActivate and renew the TTL. m is the durable message that it runs, or nil.
+func RunKey(e *protocol.Execute, m *messages.Message, env messages.Env) (x *protocol.Executed, err error) {
+	x, w := e.Outcome(), newWrite(e, nil)
+	switch {
+	case e.Method == protocol.ReadLogMethod:
+		x.Body, x.Waits, err = serveRead(w, e)
+	case e.Method == listsMethod:
+		field, n := parseSegmentName(string(e.Body))
+		f := Open(w, field)
+		x.Body, err = encode(f.listing(n)), f.err
+	case m != nil:
+		err = w.handleReply(m)
+		x.Changes = messages.AppendSent(e, env, w.changes, w.messages)
+	default:
+		err = protocol.Errorf(protocol.AppInvalid, "%s is no segment of a log", e.Key)
+	}
+	return x, err
+}
+
+func (f *Field) listing(segment uint64) listing {
+	if target, _ := f.target(); f.SealTag != "" && segment == target {
+		return listing{f.Generation, f.sentEnd()}
+	}
+	s, _ := f.Segments.At(segment)
+	return listing{s.Generation, s.End}
+}
+
+// handleReply handles a segment's reply to a store, a drop or a redaction.
+func (w *write) handleReply(m *messages.Message) error {
+	field, n := parseSegmentName(m.Origin.Name)
+	f := Open(w, field)
+	if m.Method == storedMethod {
+		if f.Stored(m.Tag) {
+			f.Trim(f.First)
+		}
+		return f.Save()
+	}
+	var s sweep
+	if err := decode(m.Body, &s); err != nil {
+		return err
+	}
+	switch {
+	case m.Method == droppedMethod && n > s.Last:
+		w.sendSweep(dropMethod, droppedMethod, field, n-1, s)
+	case m.Method == droppedMethod || s.Generation != f.Generation:
+		// The drop has ended, or the segments that follow are those of another log.
+	case n > s.Last:
+		w.sendSweep(redactMethod, redactedMethod, field, n-1, s)
+	default:
+		f.head.Pending = slices.DeleteFunc(f.head.Pending, func(r Redaction) bool { return r == s.Redaction })
+		return f.Save()
+	}
+	return nil
+}
+
+func decode(body []byte, v any) error {
+	if err := codec.CBOR.Unmarshal(body, v); err != nil {
+		return protocol.Errorf(protocol.AppBadBody, "cannot decode %d bytes as a message about a log: %v", len(body), err)
+	}
+	return nil
+}
