@@ -16,7 +16,8 @@
 //
 // The key "3" of a topic's actor type is its partition 3. It holds the latest events, the subscribers, and a list
 // of segments. Older events move into segments of 512 KiB, which are the keys "3/0", "3/1" and so on. So a topic
-// is spread over the cluster, and need not fit into memory. A partition retains up to about 20 GiB.
+// is spread over the cluster, and need not fit into memory. A partition retains up to about 20 GiB. An
+// [actor.Log] works in the same way, but belongs to one key.
 //
 //	publisher ──publish──► partition ──@store, @drop──► segment      durable messages
 //	                       partition ──topic:NAME─────► subscriber   "there are events from offset N"

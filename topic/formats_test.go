@@ -4,13 +4,14 @@ import (
 	"reflect"
 	"testing"
 
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/test/formats"
 )
 
 func TestStoredAndSentFieldsAreListed(t *testing.T) {
 	formats.Check(t, map[string]reflect.Type{
 		"partition":    reflect.TypeFor[state](),
-		"segment":      reflect.TypeFor[segment](),
+		"segment":      reflect.TypeFor[logs.Segment](),
 		"batch":        reflect.TypeFor[batch](),
 		"subscription": reflect.TypeFor[subscription](),
 		"change":       reflect.TypeFor[Record[rawChange]](),

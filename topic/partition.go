@@ -6,14 +6,13 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"sort"
 	"strconv"
 	"time"
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
 )
 
@@ -22,7 +21,7 @@ import (
 type state struct {
 	Head head `page:"Head"`
 	// The number of an element of Segments is part of the segment's key.
-	Segments    actor.List[segment]             `page:"Segments"`
+	Segments    actor.List[logs.Segment]        `page:"Segments"`
 	Tail        actor.List[batch]               `json:"-" page:"Tail"` // the events after those of the segments
 	Subscribers actor.Map[string, subscription] `page:"Subscribers"`
 
@@ -32,52 +31,22 @@ type state struct {
 // head holds a partition's offsets, sizes and maintenance times. They share one page, because most
 // writes change them.
 type head struct {
-	Partitions int    `json:"Partitions"` // Options.Partitions of the program that has created the partition
-	First      uint64 `json:"First"`      // see PartitionInfo
-	Next       uint64 `json:"Next"`
-	Bytes      int64  `json:"Bytes"`
-	TailBytes  int    `json:"TailBytes"`
-	SealTag    string `json:"SealTag"`   // of the message in flight that stores a segment, or ""
-	SealCount  int    `json:"SealCount"` // number of batches in that message
-	SealedAt   int64  `json:"SealedAt"`  // when it was sent, in Unix nanoseconds
-	TailTime   int64  `json:"TailTime"`  // of the first batch in the tail
-	RemindAt   int64  `json:"RemindAt"`  // 0 if there is no reminder
+	Partitions int `json:"Partitions"` // Options.Partitions of the program that has created the partition
+	logs.Head
+	RemindAt int64 `json:"RemindAt"` // 0 if there is no reminder
 }
 
-// batch is a group of events that were published to a partition together, and have consecutive
-// offsets.
-type batch struct {
-	Offset  uint64 `json:"Offset"` // of the first record
-	Count   int    `json:"Count"`
-	Time    int64  `json:"Time"`    // in Unix nanoseconds
-	Records []byte `json:"Records"` // an encoded []Record[T], as it was sent
-}
-
-func (b *batch) end() uint64 { return b.Offset + uint64(b.Count) }
-
-// size estimates the bytes that b takes in a state.
-func (b *batch) size() int { return len(b.Records) + 96 }
-
-// segment is a partition's index entry for one of its segments: the offset at which it ends, its
-// last time and its size.
-type segment struct {
-	End   uint64 `json:"End"`
-	Time  int64  `json:"Time"` // of the last batch
-	Bytes int    `json:"Bytes"`
-}
+// A batch has the events that were published to a partition together. Its Records are an encoded
+// []Record[T], as it was sent.
+type batch = logs.Batch
 
 const (
-	// segmentBytes is the size of a segment, and of the answer to a read. Larger segments would make a reader of
-	// one event slower, and smaller ones the list of segments longer.
-	segmentBytes = 512 << 10
 	// maxTailBytes is the size of the tail at which publishers have to wait for segments to be stored.
 	maxTailBytes = 4 << 20
 	// maxBatchBytes fits the largest durable message, and the largest value of kv in a change feed.
 	maxBatchBytes = messages.MaxBodyBytes + 16<<10
 	// reserveBytes is the part of a partition's state that events leave free for its subscribers.
 	reserveBytes = 256 << 10
-	// resealAfter is the time after which a segment is sent again, in case an operator has discarded the message.
-	resealAfter = time.Minute
 
 	storeMethod  = "@store" // of a segment; the body is state.Batches
 	dropMethod   = "@drop"  // of a segment
@@ -90,6 +59,7 @@ const (
 // running turn. It is valid for one turn.
 type partition struct {
 	*state
+	log    logs.Log // refers to the state
 	d      *definition
 	ctx    context.Context
 	turn   *host.Turn
@@ -103,7 +73,7 @@ func (d *definition) partition(ctx context.Context, s *state) (*partition, error
 	if err != nil || n < 0 || n >= d.Partitions || strconv.Itoa(n) != t.Key() {
 		return nil, protocol.Errorf(protocol.AppInvalid, "topic %s has the partitions 0 to %d, not %q", d.typ.Name, d.Partitions-1, t.Key())
 	}
-	return &partition{s, d, ctx, t, n}, nil
+	return &partition{s, logs.Log{Head: &s.Head.Head, Segments: &s.Segments, Tail: &s.Tail}, d, ctx, t, n}, nil
 }
 
 // internal defines a method that only the library calls on a topic's partitions, with f as its
@@ -163,7 +133,6 @@ func checkBatch(records []byte, count int) error {
 // append adds a batch of events to the end of the partition, and notifies the subscribers.
 func (p *partition) append(records []byte, count int) error {
 	h := &p.Head
-	b := batch{h.Next, count, p.turn.Now().UnixNano(), records}
 	switch err := checkBatch(records, count); {
 	case count == 0 || err != nil:
 		return err
@@ -173,15 +142,12 @@ func (p *partition) append(records []byte, count int) error {
 	case h.TailBytes >= maxTailBytes:
 		return protocol.Errorf(protocol.AppOverloaded, "%d bytes of events wait for a segment; see: cluster messages list %s %d",
 			h.TailBytes, p.d.typ.Name, p.number)
-	case b.size()+reserveBytes > p.turn.FreeBytes():
+	case (&batch{Records: records}).Size()+reserveBytes > p.turn.FreeBytes():
 		return protocol.Errorf(protocol.AppOverloaded, "the partition is full with %d segments; shorten the retention, "+
 			"or remove the subscribers that lag; see: cluster topic list", p.Segments.Len())
 	}
-	p.Tail.Append(b)
-	if h.TailBytes == 0 {
-		h.TailTime = b.Time
-	}
-	h.Partitions, h.Next, h.Bytes, h.TailBytes = p.d.Partitions, b.end(), h.Bytes+int64(b.size()), h.TailBytes+b.size()
+	p.log.Append(records, count, p.turn.Now().UnixNano())
+	h.Partitions = p.d.Partitions
 	p.notifyAll()
 	return p.maintain()
 }
@@ -217,73 +183,31 @@ func (p *partition) maintain() error {
 // earliest returns the lower of two times in Unix nanoseconds, where 0 means never.
 func earliest(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
-// after returns t+d in Unix nanoseconds, without an overflow.
-func after(t int64, d time.Duration) int64 { return int64(due.Wall(t).Add(d)) }
-
 // sealIfDue starts moving the events that the partition holds itself into a new segment, once they
 // are large enough. It also moves old ones, because the retention deletes only segments. It
 // returns when to check again, or 0.
 func (p *partition) sealIfDue() (next int64) {
-	h, now := &p.Head, p.turn.Now().UnixNano()
-	h.SealedAt, h.TailTime = min(h.SealedAt, now), min(h.TailTime, now) // a later time comes from a wrong clock
-	switch {
-	case h.SealTag != "":
-		next = after(h.SealedAt, resealAfter)
-	case h.TailBytes >= segmentBytes:
-		next = now
-	case h.TailBytes > 0 && p.d.Retention > 0:
-		next = after(h.TailTime, p.d.Retention/retentionSteps)
+	policy := logs.SealPolicy{Bytes: logs.SegmentBytes, OutboxIsFull: p.turn.OutboxIsFull()}
+	if p.d.Retention > 0 {
+		policy.MaxAge = max(p.d.Retention/retentionSteps, 1)
 	}
-	if next == 0 || next > now {
-		return next
+	isDue, next := p.log.SealIsDue(policy, p.turn.Now().UnixNano())
+	if isDue {
+		n, batches := p.log.Seal(strconv.FormatUint(p.turn.NextToken(), 10))
+		p.turn.Post(messages.Message{To: p.segmentKey(n), Method: storeMethod, Body: batches, ReplyTo: storedMethod, Tag: p.Head.SealTag})
 	}
-	h.SealedAt = now
-	if h.SealTag == "" || !p.turn.OutboxIsFull() {
-		p.seal()
-	}
-	return after(now, resealAfter)
+	return next
 }
 
 func (p *partition) segmentKey(n uint64) protocol.Key {
 	return protocol.Key{Type: p.d.typ.Name, Name: fmt.Sprintf("%d/%d", p.number, n)}
 }
 
-// seal sends the oldest events that the partition holds itself to a new segment. The partition
-// keeps them until the segment has replied, so that readers always find them.
-func (p *partition) seal() {
-	var all []batch
-	size := 0
-	for _, b := range p.Tail.All() {
-		size += b.size()
-		if size > segmentBytes && len(all) > 0 {
-			break
-		}
-		all = append(all, b)
-	}
-	body, _ := actor.CBOR.Marshal(all) // cannot fail
-	p.Head.SealTag = strconv.FormatUint(p.turn.NextToken(), 10)
-	p.Head.SealCount = len(all)
-	p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.Next()), Method: storeMethod, Body: body,
-		ReplyTo: storedMethod, Tag: p.Head.SealTag})
-}
-
-// onStored handles a segment's confirmation that it has stored its events. The partition drops its
-// own copy of them, and adds the segment to its list.
+// onStored handles a segment's confirmation that it has stored its events.
 func (p *partition) onStored([]byte) error {
-	h := &p.Head
-	if p.turn.Received().Tag != h.SealTag {
+	if !p.log.Stored(p.turn.Received().Tag) {
 		return nil
 	}
-	var s segment
-	for range h.SealCount {
-		b, _ := p.Tail.PopFront()
-		s = segment{b.end(), max(s.Time, b.Time), s.Bytes + b.size()}
-	}
-	p.Segments.Append(s)
-	first, _ := p.Tail.At(p.Tail.First())
-	h.SealTag = ""
-	h.TailBytes = h.TailBytes - s.Bytes
-	h.TailTime = first.Time
 	return p.maintain()
 }
 
@@ -300,7 +224,7 @@ func (p *partition) dropSegments() (next int64) {
 		if p.d.MaxBytes > 0 && p.Head.Bytes > p.d.MaxBytes/int64(p.d.Partitions) {
 			next = now
 		} else if p.d.Retention > 0 {
-			next = after(s.Time, p.d.Retention)
+			next = logs.After(s.Time, p.d.Retention)
 		}
 		switch {
 		case !exists || next == 0 || next <= now && p.isNeeded(s):
@@ -310,16 +234,14 @@ func (p *partition) dropSegments() (next int64) {
 			return next
 		case p.turn.OutboxIsFull():
 			// Post ignores the limit of the outbox, and many segments may be due at once.
-			return after(now, time.Second)
+			return logs.After(now, time.Second)
 		}
 		p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.First()), Method: dropMethod})
-		p.Segments.PopFront()
-		p.Head.First = s.End
-		p.Head.Bytes = p.Head.Bytes - int64(s.Bytes)
+		p.log.DropSegment()
 	}
 }
 
-func (p *partition) isNeeded(s segment) bool {
+func (p *partition) isNeeded(s logs.Segment) bool {
 	return slices.ContainsFunc(p.subscribers(), func(x SubscriberInfo) bool { return x.Offset < s.End })
 }
 
@@ -364,7 +286,7 @@ func readSegment(s *state, q readRequest) (c chunk, _ error) {
 			return chunk{}, fmt.Errorf("decode the segment with offset %d: %w", q.Offset, err)
 		}
 	}
-	if n := len(c.Batches); n == 0 || q.Offset < c.Batches[0].Offset || q.Offset >= c.Batches[n-1].end() {
+	if n := len(c.Batches); n == 0 || q.Offset < c.Batches[0].Offset || q.Offset >= c.Batches[n-1].End() {
 		return chunk{}, protocol.Errorf(protocol.AppCompacted, "the segment with offset %d was deleted or lost; the next one begins at %d",
 			q.Offset, q.End)
 	}
@@ -385,28 +307,10 @@ func (p *partition) read(q readRequest) (c chunk, _ error) {
 		}
 		return c, nil
 	}
-	if n := search(&p.Segments, func(s segment) bool { return s.End > q.Offset }); n < p.Segments.Next() {
-		s, _ := p.Segments.At(n)
+	if n, s, isListed := p.log.SegmentOf(q.Offset); isListed {
 		return chunk{Segment: p.segmentKey(n).Name, End: s.End}, nil
 	}
-	n := search(&p.Tail, func(b batch) bool { return b.end() > q.Offset })
-	for size := 0; size < segmentBytes; {
-		b, exists := p.Tail.At(n)
-		if !exists {
-			break
-		}
-		c.Batches, size = append(c.Batches, b), size+b.size()
-		if q.Backward {
-			n--
-		} else {
-			n++
-		}
-	}
-	if q.Backward {
-		// Readers expect the oldest batch first in both directions.
-		slices.Reverse(c.Batches)
-	}
-	return c, nil
+	return chunk{Batches: p.log.ReadTail(q.Offset, q.Backward, logs.SegmentBytes)}, nil
 }
 
 // checkOffset returns an error unless a reader can begin at an offset. first is the oldest offset
@@ -425,13 +329,4 @@ func checkOffset(offset, first, next uint64) error {
 func errBeyondEnd(offset, next uint64) error {
 	return protocol.Errorf(protocol.AppInvalid, "offset %d is beyond the end of the partition, whose next offset is %d; "+
 		"it is wrong, or a restore has set the partition back; see: cluster topic show", offset, next)
-}
-
-// search does a binary search of l. It returns the number of the first element for which f is
-// true, or l.Next() if there is none.
-func search[T any](l *actor.List[T], f func(T) bool) uint64 {
-	return l.First() + uint64(sort.Search(l.Len(), func(i int) bool {
-		v, _ := l.At(l.First() + uint64(i))
-		return f(v)
-	}))
 }

@@ -140,13 +140,13 @@ func (r reader[T]) poll(ctx context.Context, partition int, q readRequest) ([]ba
 func (r reader[T]) events(partition int, batches []batch, from, to uint64) iter.Seq2[Event[T], error] {
 	return func(yield func(Event[T], error) bool) {
 		for _, b := range batches {
-			if b.end() <= from || b.Offset >= to {
+			if b.End() <= from || b.Offset >= to {
 				continue
 			}
 			records, err := r.decode(b.Records)
 			if err != nil {
 				yield(Event[T]{Partition: partition, Offset: b.Offset}, fmt.Errorf("topic %s, partition %d: decode offsets %d to %d: %w",
-					r.typ.Name, partition, b.Offset, b.end()-1, err))
+					r.typ.Name, partition, b.Offset, b.End()-1, err))
 				return
 			}
 			for i, x := range records {
@@ -212,7 +212,7 @@ func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, isF
 		if err != nil {
 			events = func(yield func(Event[T], error) bool) { yield(Event[T]{Partition: partition, Offset: offset}, err) }
 		} else if len(batches) > 0 {
-			offset = batches[len(batches)-1].end()
+			offset = batches[len(batches)-1].End()
 		}
 		select {
 		case out <- events:

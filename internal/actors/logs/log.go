@@ -40,7 +40,7 @@ type Segment struct {
 	End        uint64 `json:"End"`  // the offset that follows it
 	Time       int64  `json:"Time"` // of its last batch; only topics store it
 	Bytes      int    `json:"Bytes"`
-	Generation uint64 `json:"-"` // that has written it; 0 in a topic
+	Generation uint64 `json:"Generation,omitempty"` // that has written it; 0 in a topic
 }
 
 // Head holds the offsets, the sizes and the state of sealing.

@@ -152,7 +152,9 @@ func take(n int, entries iter.Seq2[entry, error]) (all []entry, _ error) {
 	return all, nil
 }
 
-func (s *scene) all(key string) []entry { return must(take(-1, s.posts.Read(s.ctx(), s.asker, key, ""))) }
+func (s *scene) all(key string) []entry {
+	return must(take(-1, s.posts.Read(s.ctx(), s.asker, key, "")))
+}
 
 // wantPosts checks that a log has exactly the posts first to next-1.
 func (s *scene) wantPosts(key string, first, next int) {
