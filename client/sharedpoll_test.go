@@ -46,20 +46,26 @@ type chat struct {
 	*chainmailtest.Cluster
 	t            *testing.T
 	owner, other int
-	reads        atomic.Int64 // how often the owner has run a watch
+	reads        atomic.Int64 // how often the owner has run a poll
 	banned       atomic.Value // the user whom all members refuse
 }
 
 var errBanned = errors.New("banned")
 
 func newChat(t *testing.T, configure func(*chainmail.Config)) *chat {
+	return newChatAt(t, "room", "r", configure)
+}
+
+// newChatAt is like newChat for another key than the room's.
+func newChatAt(t *testing.T, typ, key string, configure func(*chainmail.Config)) *chat {
 	c := &chat{t: t}
 	var owner atomic.Int64
 	c.banned.Store("nobody")
-	c.Cluster = chainmailtest.New(t, chainmailtest.Options{Members: 2, Replicas: 1, Types: []actor.Registered{rooms},
+	c.Cluster = chainmailtest.New(t, chainmailtest.Options{Members: 2, Replicas: 1,
+		Types: []actor.Registered{rooms, boards, news},
 		Config: func(i int, cfg *chainmail.Config) {
 			cfg.Incoming = []rpc.Interceptor{func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
-				if m.Method == "watch" && int64(i) == owner.Load() {
+				if (m.Method == "watch" || m.Method == "read") && int64(i) == owner.Load() {
 					c.reads.Add(1)
 				}
 				if actor.Metadata(ctx)["user"] == c.banned.Load() {
@@ -71,19 +77,18 @@ func newChat(t *testing.T, configure func(*chainmail.Config)) *chat {
 				configure(cfg)
 			}
 		}})
-	c.owner = c.Owner("room", "r")
+	c.owner = c.Owner(typ, key)
 	c.other = 1 - c.owner
 	owner.Store(int64(c.owner))
 	return c
 }
 
-// post changes the room, and returns the bytes that the owner sends and receives until all watchers wait again.
-func (c *chat) post(lines, bytesEach, remove int) int64 {
+// measure makes a change, and returns the bytes that the owner sends and receives until all watchers wait again.
+func (c *chat) measure(change func(actor.Asker) error) int64 {
 	c.t.Helper()
 	synctest.Wait()
 	sent, received := c.Traffic(c.owner)
-	m := posting{slices.Repeat([]string{strings.Repeat("x", bytesEach)}, lines), remove}
-	if _, err := post.Ask(c.t.Context(), c.Node(c.owner), "r", m); err != nil {
+	if err := change(c.Node(c.owner)); err != nil {
 		c.t.Fatal(err)
 	}
 	time.Sleep(time.Millisecond)
@@ -92,14 +97,23 @@ func (c *chat) post(lines, bytesEach, remove int) int64 {
 	return sentAfter + receivedAfter - sent - received
 }
 
-// audience is a number of watchers of the room.
+// post changes the room, and returns what measure does.
+func (c *chat) post(lines, bytesEach, remove int) int64 {
+	c.t.Helper()
+	return c.measure(func(a actor.Asker) error {
+		_, err := post.Ask(c.t.Context(), a, "r", posting{slices.Repeat([]string{strings.Repeat("x", bytesEach)}, lines), remove})
+		return err
+	})
+}
+
+// audience is a number of watchers or followers.
 type audience struct {
 	lines   []atomic.Int64 // that each has seen last
 	refused atomic.Int64
 }
 
-// watch starts n watchers. If user is not nil, it names the user of each.
-func (c *chat) watch(a actor.Asker, n int, user func(i int) string) *audience {
+// start runs n readers, and waits until they wait. If user is not nil, it names the user of each.
+func (c *chat) start(n int, user func(i int) string, read func(ctx context.Context, lines *atomic.Int64) error) *audience {
 	all := &audience{lines: make([]atomic.Int64, n)}
 	for i := range n {
 		ctx := c.t.Context()
@@ -107,18 +121,29 @@ func (c *chat) watch(a actor.Asker, n int, user func(i int) string) *audience {
 			ctx = actor.WithMetadata(ctx, map[string]string{"user": user(i)})
 		}
 		go func() {
-			for e, err := range rooms.Watch(ctx, a, "r") {
-				if err == nil {
-					all.lines[i].Store(int64(e.State.Lines.Len()))
-				} else if errors.Is(err, rpc.ErrFailed) {
-					all.refused.Add(1)
-				}
+			if errors.Is(read(ctx, &all.lines[i]), rpc.ErrFailed) {
+				all.refused.Add(1)
 			}
 		}()
 	}
 	time.Sleep(time.Millisecond)
 	synctest.Wait()
 	return all
+}
+
+// watch starts n watchers of the room.
+func (c *chat) watch(a actor.Asker, n int, user func(i int) string) *audience {
+	return c.start(n, user, func(ctx context.Context, lines *atomic.Int64) error { return watchLines(ctx, a, lines) })
+}
+
+func watchLines(ctx context.Context, a actor.Asker, lines *atomic.Int64) error {
+	for e, err := range rooms.Watch(ctx, a, "r") {
+		if err != nil {
+			return err
+		}
+		lines.Store(int64(e.State.Lines.Len()))
+	}
+	return nil
 }
 
 // want checks how many watchers have last seen a number of lines.
@@ -299,13 +324,7 @@ func TestPollOutlivesEachWatcher(t *testing.T) {
 		for i := range stops {
 			ctx, stop := context.WithCancel(t.Context())
 			stops[i] = stop
-			go func() {
-				for e, err := range rooms.Watch(ctx, n, "r") {
-					if err == nil {
-						lines[i].Store(int64(e.State.Lines.Len()))
-					}
-				}
-			}()
+			go watchLines(ctx, n, &lines[i])
 			synctest.Wait()
 		}
 		for i, stop := range stops {

@@ -94,7 +94,8 @@ type Message struct{ Type, Key, Method string }
 // reminders and actor.Self.Do are not intercepted. For actor.Send, the Outgoing interceptors run in the
 // sending handler, and the Incoming ones at each attempt to run the message.
 //
-// If a watcher gets its answer from the poll of another one, the Incoming interceptors of its own member run.
+// Watchers, followers of logs and readers of topics share polls. If one of them gets its answer from the
+// poll of another, the Incoming interceptors of its own member run.
 type Interceptor func(ctx context.Context, m Message, next func(context.Context) error) error
 
 // Event is the state of a watched key after a change.

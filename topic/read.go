@@ -14,6 +14,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/logs"
 	"chainmail/rpc"
 )
 
@@ -73,7 +74,7 @@ func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
 // The events of a partition come in order, without gaps or repeats. While a partition is unavailable, Read waits
 // for it. It ends with an error when ctx ends, and with rpc.ErrCompacted if the next event is no longer retained.
 // An offset beyond the end of its partition is rpc.ErrRejected.
-// Read holds about 1 MiB for each partition.
+// Read holds about 1 MiB for each partition. The readers on one member or client share one poll for new events.
 func (t *Topic[T]) Read(ctx context.Context, a actor.Asker, from Offsets) iter.Seq2[Event[T], error] {
 	return reader[T]{t.d, t.decode, a}.forward(ctx, from)
 }
@@ -132,8 +133,15 @@ func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) (
 	}
 }
 
-func (r reader[T]) poll(ctx context.Context, partition int, q readRequest) ([]batch, error) {
-	return r.fetch(partition, q, func(c calls.Call) ([]byte, error) { return calls.Poll(ctx, calls.Of(r.asker), c) })
+// source is a partition as a logs.Source.
+type source struct {
+	d         *definition
+	partition int
+}
+
+func (s source) Fetch(q logs.Request, send func(calls.Call) ([]byte, error)) (logs.Chunk, error) {
+	batches, err := s.d.fetch(s.partition, readRequest{Offset: q.Offset, Waits: q.Waits}, send)
+	return logs.Chunk{Batches: batches}, err
 }
 
 // events decodes batches, and yields their events with offsets in the range [from, to).
@@ -199,8 +207,11 @@ func (r reader[T]) forward(ctx context.Context, from Offsets) iter.Seq2[Event[T]
 // a read fails. With isFromOldest, the offset follows the retention until the first event.
 func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, isFromOldest bool,
 	out chan<- iter.Seq2[Event[T], error]) {
-	for {
-		batches, err := r.poll(ctx, partition, readRequest{Offset: offset, Waits: true})
+	f := logs.NewFollower(source{r.definition, partition}, "", r.read.Call(strconv.Itoa(partition), nil))
+	defer f.Close()
+	for isFirst := true; ; isFirst = false {
+		c, err := f.Next(ctx, calls.Of(r.asker), logs.Request{Offset: offset, Waits: !isFirst})
+		batches := c.Batches
 		if isFromOldest {
 			if oldest, hasMoved := r.oldestAfter(ctx, r.asker, partition, offset, err); hasMoved {
 				offset = oldest
@@ -299,7 +310,9 @@ func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[
 // batchesBefore fetches the events that precede an offset, for a backward read. It returns no
 // batches if the partition retains no older event.
 func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint64) ([]batch, error) {
-	batches, err := r.poll(ctx, partition, readRequest{Offset: offset - 1, Backward: true})
+	batches, err := r.fetch(partition, readRequest{Offset: offset - 1, Backward: true}, func(c calls.Call) ([]byte, error) {
+		return calls.Poll(ctx, calls.Of(r.asker), c)
+	})
 	if errors.Is(err, rpc.ErrCompacted) { // the regular end, unless a segment was lost
 		if info, err := r.describe.Ask(ctx, r.asker, strconv.Itoa(partition), actor.None{}); err != nil || offset <= info.First {
 			return nil, err

@@ -39,8 +39,10 @@ const (
 
 // A Cursor is the position of one follower. It moves only between calls of Follower.Next.
 type Cursor interface {
-	// Find looks for the position in c. If it is Behind, answer has what the follower has not seen.
-	Find(c Cache) (answer []byte, at Lookup)
+	// Find looks for the position in c.
+	Find(c Cache) Lookup
+	// Unseen encodes what follows the position, which is Behind in c.
+	Unseen(c Cache) []byte
 	// Fetch reads what follows base, or the position if base is nil. With waits, that is a long poll.
 	// The result is not nil, also if there is nothing new.
 	Fetch(base Cache, waits bool, send func(Call) (protocol.Result, error)) (Cache, error)
@@ -105,24 +107,29 @@ func (x *Caller) follow(ctx context.Context, e *exchange) error {
 			// The error may be that of one follower or of all, so each finds out for itself.
 			f.isSynced = f.isSynced && !r.isRefused
 		}
-		answer, at := find(f.Cursor, r.merged)
-		if action == fetch && at == Outside {
-			answer, at = find(f.Cursor, r.fetched)
+		c := r.merged
+		if action == fetch && find(f.Cursor, c) == Outside {
+			c = r.fetched
 		}
-		hasAnswer := at == Behind || at == AtEnd && r.waits
-		switch {
-		case hasAnswer && action == fetch:
-			e.result = protocol.Result{Body: answer}
+		mayUse := action == fetch || f.isSynced
+		switch at := find(f.Cursor, c); {
+		case mayUse && at == Behind:
+			e.result = protocol.Result{Body: f.Cursor.Unseen(c)}
+		case mayUse && at == AtEnd && r.waits:
+			e.result = protocol.Result{}
+		default:
+			continue
+		}
+		if action == fetch { // the owner has run its interceptors
 			return nil
-		case hasAnswer && f.isSynced:
-			return x.receive(e, answer)
 		}
+		return x.interceptShared(e)
 	}
 }
 
-func find(cursor Cursor, c Cache) (answer []byte, at Lookup) {
+func find(cursor Cursor, c Cache) Lookup {
 	if c == nil {
-		return nil, Outside
+		return Outside
 	}
 	return cursor.Find(c)
 }
@@ -152,14 +159,13 @@ func (x *Caller) fetch(ctx context.Context, e *exchange, r *read) (err error) {
 	return err
 }
 
-// receive completes the call e with an answer that another call has read, if the incoming interceptors agree.
-func (x *Caller) receive(e *exchange, answer []byte) error {
-	e.result = protocol.Result{}
-	if x.Receiver != nil {
-		e.result = x.Receiver.Intercept(&e.Request, func() error { return nil })
+// interceptShared runs the incoming interceptors for the call e, whose answer another call has read.
+func (x *Caller) interceptShared(e *exchange) error {
+	if x.Receiver == nil {
+		return nil
 	}
-	if e.result.Code == protocol.CodeOK {
-		e.result.Body = answer
+	if r := x.Receiver.Intercept(&e.Request, func() error { return nil }); r.Code != protocol.CodeOK {
+		e.result = r
 	}
 	return ResultError(e.Key, cmp.Or(e.Shown, e.Method), &e.result)
 }

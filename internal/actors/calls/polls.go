@@ -126,7 +126,7 @@ const (
 func (p *sharedPoll) plan(f *Follower) (action, *read) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, at := find(f.Cursor, p.cache)
+	at := find(f.Cursor, p.cache)
 	r := &read{since: p.stamp}
 	if at != Outside {
 		r.base = p.cache

@@ -63,16 +63,17 @@ type watcher struct {
 	etag       []byte // of the last state that it has yielded
 }
 
-func (w *watcher) Find(c Cache) ([]byte, Lookup) {
+func (w *watcher) Find(c Cache) Lookup {
 	switch state := c.(*stateCache); {
 	case bytes.Equal(state.etag, w.etag):
-		return nil, AtEnd
+		return AtEnd
 	case state.encoded == nil:
-		return nil, Outside
-	default:
-		return state.encoded, Behind
+		return Outside
 	}
+	return Behind
 }
+
+func (w *watcher) Unseen(c Cache) []byte { return c.(*stateCache).encoded }
 
 func (w *watcher) Fetch(base Cache, waits bool, send func(Call) (protocol.Result, error)) (Cache, error) {
 	old, _ := base.(*stateCache)

@@ -5,7 +5,8 @@
 // other keys. The tail moves there by a durable message, which is called sealing. It keeps its entries
 // until the reply, so failovers and snapshots need no rule of their own.
 //
-// Package topic uses only Log. The rest is for an actor.Log, which [Field] stores in the pages of its key.
+// Package topic uses only Log, and [Follower], with which the live readers of a process share one poll. The
+// rest is for an actor.Log, which [Field] stores in the pages of its key.
 //
 //	key ── store, redact, drop ──► segment    durable messages, whose replies bypass the actor
 //	key ◄──────── lists ────────── segment    "do you need me?", before a drop or a restore

@@ -159,8 +159,19 @@ func (r *Reader) Entries(ctx context.Context, start Request, d Direction) iter.S
 		q, end := start, uint64(0)
 		q.Field = r.Field
 		q.Backward = d == Backward
+		next := func() (Chunk, error) {
+			return r.Fetch(q, func(c calls.Call) ([]byte, error) { return r.send(ctx, c) })
+		}
+		if d == Live {
+			f := NewFollower(r, r.Field, readCall(r.Key, protocol.ReadLogMethod, nil))
+			defer f.Close()
+			next = func() (Chunk, error) { return f.Next(ctx, r.Sender, q) }
+		}
 		for isFirst := true; ; isFirst = false {
-			c, err := r.Fetch(q, func(c calls.Call) ([]byte, error) { return r.send(ctx, c) })
+			c, err := next()
+			if calls.AppCode(err) == protocol.AppNoMethod && r.Sender.Placement().Cluster() < upgrade.Logs {
+				err = r.fail(rpc.ErrUnavailable, "%s", NeedsUpgrade)
+			}
 			if err != nil {
 				yield(Entry{}, err)
 				return
@@ -218,7 +229,7 @@ func (q *Request) advance(c *Chunk, yield func(Entry, error) bool) bool {
 // Fetch reads the next entries, and follows a redirect to their segment. The function send makes each call.
 func (r *Reader) Fetch(q Request, send func(calls.Call) ([]byte, error)) (Chunk, error) {
 	ask := func(to protocol.Key, method string, body []byte, answer any) error {
-		data, err := send(calls.Call{Request: protocol.Request{Key: to, Method: method, Body: body}, Shown: "watch", ReadOnly: true})
+		data, err := send(readCall(to, method, body))
 		if err != nil || len(data) == 0 { // a long poll that times out has no answer
 			return err
 		}
@@ -252,16 +263,16 @@ func (r *Reader) Fetch(q Request, send func(calls.Call) ([]byte, error)) (Chunk,
 	}
 }
 
+func readCall(to protocol.Key, method string, body []byte) calls.Call {
+	return calls.Call{Request: protocol.Request{Key: to, Method: method, Body: body}, Shown: "watch", ReadOnly: true}
+}
+
 func (r *Reader) send(ctx context.Context, c calls.Call) ([]byte, error) {
 	if r.Own != nil { // a handler must not wait for long
 		result, err := r.Sender.Do(ctx, c)
 		return result.Body, err
 	}
-	answer, err := calls.Poll(ctx, r.Sender, c)
-	if calls.AppCode(err) == protocol.AppNoMethod && r.Sender.Placement().Cluster() < upgrade.Logs {
-		return nil, r.fail(rpc.ErrUnavailable, "%s", NeedsUpgrade)
-	}
-	return answer, err
+	return calls.Poll(ctx, r.Sender, c)
 }
 
 // NeedsUpgrade is the text of the error for a log in a cluster of an earlier version.
