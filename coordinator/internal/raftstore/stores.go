@@ -62,20 +62,53 @@ func Open(dir, member string, log hclog.Logger, watch *watchdog.Watch, skip []ui
 		db.Close()
 		return nil, err
 	}
-	files, err := raft.NewFileSnapshotStoreWithLogger(dir, keepSnapshots, log)
+	snaps, err := openSnapshots(dir, log)
 	if err != nil {
 		db.Close()
 		return nil, err
 	}
-	snaps := CheckedSnapshots{files}
 	// A crash while a snapshot was installed may have left entries that conflict with it.
-	if err := repairLog(db, snaps); err != nil {
+	err = repairLog(db, snaps)
+	if err == nil {
+		err = undoPartialBootstrap(db)
+	}
+	if err != nil {
 		db.Close()
 		return nil, explainLog(path, member, err)
 	}
 	// The cache returns entries as they were written, so the sanitizing must come on top of it.
 	return &Stores{Log: newSanitizingStore(cache, log, skip),
 		Stable: db, Snapshots: snaps, Closer: db, Link: db.link, Broken: db.broken, Halted: db.halted}, nil
+}
+
+// openSnapshots opens the snapshots in dir. Raft drops log entries once it has a snapshot, but its store
+// syncs neither the name of its own directory, nor the names of a snapshot's files.
+func openSnapshots(dir string, log hclog.Logger) (CheckedSnapshots, error) {
+	path := filepath.Join(dir, "snapshots")
+	if err := disk.MkdirAll(path, 0o755); err != nil {
+		return CheckedSnapshots{}, err
+	}
+	files, err := raft.NewFileSnapshotStoreWithLogger(dir, keepSnapshots, log)
+	return CheckedSnapshots{syncedSnapshots{files, path}}, err
+}
+
+// syncedSnapshots syncs the directory of each new snapshot.
+type syncedSnapshots struct {
+	raft.SnapshotStore
+	dir string
+}
+
+func (s syncedSnapshots) Create(version raft.SnapshotVersion, index, term uint64, servers raft.Configuration,
+	serversIndex uint64, transport raft.Transport) (raft.SnapshotSink, error) {
+	sink, err := s.SnapshotStore.Create(version, index, term, servers, serversIndex, transport)
+	if err != nil {
+		return nil, err
+	}
+	// Both files exist by now. Close renames the directory, and must find their names durable.
+	if err := disk.SyncDir(filepath.Join(s.dir, sink.ID()+".tmp")); err != nil {
+		return nil, errors.Join(err, sink.Cancel())
+	}
+	return sink, nil
 }
 
 // explainLog wraps an error from opening the Raft log, and appends the remedy if one is known.
@@ -86,7 +119,7 @@ func explainLog(path, member string, err error) error {
 		return fmt.Errorf("%w; another process has it open: stop that first", err)
 	case errors.Is(err, disk.ErrDamaged):
 		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: "+
-			"rename the directory raft, leave the other files as they are, "+
+			"rename the directory raft (or move its files away, if it is a mount point or a link), leave the other files as they are, "+
 			"and start it again, so that it joins without a vote. One member at a time", err)
 	case errors.Is(err, disk.ErrForeign):
 		return fmt.Errorf("%w; name another data directory, or move the file away", err)
@@ -200,6 +233,23 @@ func verifyEntries(db CheckedStore, indexes, skip []uint64) error {
 		}
 	}
 	return nil
+}
+
+// bootstrapTerm is the term of a cluster's first entry. Elections begin with the next one.
+const bootstrapTerm = 1
+
+// undoPartialBootstrap resets the term of a member that has crashed between the two writes of a
+// bootstrap: the term, and the first entry. Raft would take the term for a cluster, and refuse
+// every later bootstrap. The reset forgets no vote, because that term has no election.
+func undoPartialBootstrap(db CheckedStore) error {
+	// verifyEntries has read the term, so an error means that there is none.
+	if term, _ := db.GetUint64([]byte(CurrentTerm)); term != bootstrapTerm {
+		return nil
+	}
+	if last, err := db.LastIndex(); last > 0 || err != nil {
+		return err
+	}
+	return db.Set([]byte(CurrentTerm), make([]byte, numberSize)) // SetUint64 may end the goroutine
 }
 
 // newestIntactSnapshot returns the index and term of the newest snapshot that matches its checksum.
