@@ -50,7 +50,8 @@
 // The container types [Map], [List] and [Blob] have a page for each entry or block, so that a small
 // change of a big state stays small on the wire. A container is a field of the state, or of a struct
 // nested in it by value. Such a struct has a page for each of its fields, so giving it its first
-// container, or removing its last one, needs a migration.
+// container, or removing its last one, needs a migration. A [Log] is a container that may outgrow
+// the state, and that others can follow.
 //
 // A container that is assigned to another field shares its content with the original until the
 // handler returns. To move the content, assign a new container to the original field afterwards.

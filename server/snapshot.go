@@ -282,7 +282,9 @@ func (s *saver) describeCluster(ctx context.Context, head *snapshot.Head) error 
 		return err
 	}
 	if len(s.only) > 0 {
-		isOther := func(typ string) bool { return !slices.Contains(s.only, strings.TrimSuffix(typ, protocol.SegmentSuffix)) }
+		isOther := func(typ string) bool {
+			return !slices.Contains(s.only, strings.TrimSuffix(typ, protocol.SegmentSuffix))
+		}
 		types = append(slices.DeleteFunc(types, isOther), s.only...) // with the segments of their logs
 	}
 	head.SavedTypes = slices.Compact(slices.Sorted(slices.Values(append(types, protocol.OutcomeType))))

@@ -56,8 +56,8 @@ func (d *Type) FindLog(selector func(state any) any) LogRef {
 	return LogRef{&Log{d: d}}
 }
 
-func (d *Type) hasLog() bool {
-	return slices.ContainsFunc(d.plan, func(f field) bool { return f.isLog })
+func hasLog(fields []field) bool {
+	return slices.ContainsFunc(fields, func(f field) bool { return f.isLog })
 }
 
 // Logs returns the logs of the type that no tag hides.

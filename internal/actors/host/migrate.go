@@ -198,9 +198,18 @@ func (d *Type) convert(base protocol.Pages, schemaVersion int) (*state, []protoc
 	return s, append(changes, d.schemaChange()), nil
 }
 
-// convertedFields returns the sorted names of the fields that Migrate reads from earlier states. It learns
-// them by calling Migrate for an empty state of each version, and ignores its result.
+// convertedFields returns the sorted names of the fields that Migrate reads from earlier states.
 func (d *Type) convertedFields() (names []string) {
+	for _, f := range d.earlierFields() {
+		names = append(names, f.name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// earlierFields returns the fields that Migrate reads from earlier states. It learns them by calling Migrate for
+// an empty state of each version, and ignores its result.
+func (d *Type) earlierFields() (fields []field) {
 	for version := range d.SchemaVersion {
 		s, _ := d.load(protocol.Pages{}) // there is nothing to decode
 		old := &Migration{From: version, d: d, into: s}
@@ -208,12 +217,9 @@ func (d *Type) convertedFields() (names []string) {
 			defer func() { _ = recover() }() // Migrate need not expect an empty state
 			_ = d.Migrate(old, s.ptr.Interface())
 		}()
-		for _, f := range old.read {
-			names = append(names, f.name)
-		}
+		fields = append(fields, old.read...)
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return fields
 }
 
 // dropUnknownFields makes a write of a Map or List entry drop the stored struct fields that this

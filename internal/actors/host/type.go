@@ -94,7 +94,7 @@ func (d *Type) Init() Ref {
 		d.Fail("Replicas is %d, Mailbox %d; none of them may be negative", d.Replicas, d.Mailbox)
 	case d.Pinned && d.Replicas > 1:
 		d.Fail("pinned keys have one copy, but Replicas is %d", d.Replicas)
-	case d.Pinned && d.hasLog():
+	case d.Pinned && hasLog(d.plan):
 		d.Fail("a pinned type cannot have a log, whose segments are spread over the cluster; use a List")
 	case d.SchemaVersion < 0 || (d.SchemaVersion > 0) != (d.Migrate != nil):
 		d.Fail("SchemaVersion is %d, and Migrate is set: %t; a type has both, with a SchemaVersion above 0, or none",
@@ -186,7 +186,8 @@ func TypesOf[D Definer](types []D) (out []*Type, err error) {
 		if d.hasUniqueIndex() {
 			registered = append(registered, d.claims)
 		}
-		if d.hasLog() {
+		// If Migrate removes a log, its segments need their type in order to be deleted.
+		if hasLog(d.plan) || d.err == nil && hasLog(d.earlierFields()) {
 			registered = append(registered, newSegmentType(d))
 		}
 		for _, d := range registered {

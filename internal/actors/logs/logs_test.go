@@ -691,7 +691,6 @@ func TestOtherPrograms(t *testing.T) {
 		deploy := func(typ actor.Registered, members ...int) {
 			for _, i := range members {
 				programs[i] = typ
-				s.Stop(i)
 				s.Restart(i)
 				s.Settle()
 			}
@@ -720,6 +719,16 @@ func TestOtherPrograms(t *testing.T) {
 		s.Restart(0)
 		if err := s.Node(0).WaitReady(s.ctx()); !strings.Contains(fmt.Sprint(err), "field Text of the entries of Posts") {
 			t.Errorf("got %v, want a refusal that names the field", err)
+		}
+		s.Kill(0)
+
+		removing := actor.NewType("room", actor.Options[titled]{SchemaVersion: 2,
+			Migrate: func(previous *actor.PreviousState, _ *titled) error { return previous.Read(new(room)) }})
+		touch := actor.Handle(removing, "touch", func(context.Context, *titled, actor.None) (none actor.None, _ error) { return none, nil })
+		deploy(removing, 0, 1, 2)
+		must(touch.Ask(s.ctx(), s, "a", actor.None{}))
+		if n := s.wantSegments(); n > 0 {
+			t.Errorf("got %d segments after Migrate has removed the log, want none", n)
 		}
 	})
 }
