@@ -14,7 +14,7 @@ import (
 
 // The internal methods of logs, besides those of package protocol. All begin with protocol.ReadLogMethod.
 const (
-	storeMethod    = "@log.store" // body: the generation, the first offset and the batches
+	storeMethod    = "@log.store" // body: the generation, the first offset, 1 for a new segment, and the batches
 	storedMethod   = "@log.stored"
 	dropMethod     = "@log.drop" // body and answer: a sweep
 	droppedMethod  = "@log.dropped"
@@ -153,7 +153,8 @@ func (w *write) seal(f *Field, now int64) {
 		return
 	}
 	n, batches := f.Seal(w.e.Next.String()) // stamps are never issued twice
-	body := append(binenc.AppendNumber(binenc.AppendNumber(nil, f.Generation), f.Tail.First()), batches...)
+	body := binenc.AppendNumber(binenc.AppendNumber(nil, f.Generation), f.Tail.First())
+	body = append(binenc.AppendBool(body, n == f.Segments.Next()), batches...)
 	if f.err == nil {
 		w.messages = append(w.messages, messages.Message{To: SegmentKey(w.e.Key, f.name, n), Method: storeMethod, Body: body,
 			ReplyTo: storedMethod, Tag: f.SealTag})

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -606,14 +607,17 @@ func TestCostOfAppend(t *testing.T) {
 			for n := range count {
 				s.do(key, appending(n, 1, 200-len("<even 10>")))
 			}
+			synctest.Wait()
 			total, _ := s.Traffic(owner)
 			return int(seq()-first) / count, int(total-sent) / count
 		}
 		for key, size := range map[string]int64{"MiB": 1 << 20, "GiB": 1 << 30, "idle": 10 << 20, "full": logs.MaxBytes} {
 			s.restore([]raw.SavedKey{{Type: "room", Key: key, Pages: logs.PagesOfLongLog("Posts", size)}}, false)
 		}
+		time.Sleep(10 * time.Second) // until these activations have ended
 		for _, key := range []string{"MiB", "GiB"} {
 			cost(key, 1)
+			synctest.Wait() // the slowest replica may still be getting whole states
 			commits, bytes := cost(key, 100)
 			t.Logf("an append to 1 %s: %d bytes", key, bytes)
 			if commits != 1 || bytes >= 1000 {

@@ -83,15 +83,21 @@ func RunSegment(e *protocol.Execute, m *messages.Message, a Asker) (x *protocol.
 	return x, err
 }
 
-// store adds a page. A store that is sent again has the same first offset, and so replaces it.
+// store adds a page, in place of all that the key does not list. The segment may have those from an earlier
+// attempt, from another generation, or because a declared loss has set the key back.
 func (s segment) store(m *messages.Message) (changes []protocol.Change) {
 	r := binenc.NewReader(m.Body)
-	generation, first := r.Number(), r.Number()
-	if generation != s.generation {
+	generation, page, isNew := r.Number(), numbered(entriesPrefix, r.Number()), r.Byte() == 1
+	for p := range s.pages.Under(entriesPrefix, "") {
+		if p.Name > page {
+			changes = append(changes, protocol.Change{Name: p.Name, Delete: true})
+		}
+	}
+	if isNew || generation != s.generation {
 		changes = []protocol.Change{{Delete: true},
 			{Name: ownerPage, Data: append(binenc.AppendNumber(nil, generation), m.Origin.Name...)}}
 	}
-	return append(changes, protocol.Change{Name: numbered(entriesPrefix, first), Data: bytes.Clone(r.Rest())})
+	return append(changes, protocol.Change{Name: page, Data: bytes.Clone(r.Rest())})
 }
 
 // askOwner asks the key of the log what it expects of the segment k.

@@ -1,0 +1,119 @@
+package logs
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/test/formats"
+)
+
+// PagesOfLongLog returns the state of a key whose log lists full segments with the given total size.
+func PagesOfLongLog(field string, bytes int64) map[string][]byte {
+	w := newWrite(new(protocol.Execute), nil)
+	f := Open(w, field)
+	f.BeginGeneration(protocol.Stamp{}, 1e18)
+	for ; f.Bytes < bytes; f.Bytes += SegmentBytes {
+		f.Next += 2000
+		f.Segments.Append(Segment{End: f.Next, Bytes: SegmentBytes, Generation: f.Generation})
+	}
+	f.head.TailFirst = f.Next
+	f.appended = f.Bytes
+	if err := f.Save(); err != nil {
+		panic(err)
+	}
+	return w.changed
+}
+
+// key is a key with the log L and its segments, without a cluster.
+type key struct {
+	pages    protocol.Pages
+	segments map[string]protocol.Pages
+}
+
+func applied(pages protocol.Pages, changes []protocol.Change) protocol.Pages {
+	return protocol.PagesFrom(kinds.PagesAfter(pages.Each(), changes))
+}
+
+// append appends entries with the given values in one write, and delivers the store that follows, if any.
+func (k *key) append(t *testing.T, values ...string) {
+	e := &protocol.Execute{Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}}, State: k.pages}
+	w := newWrite(e, nil)
+	f := Open(w, "L")
+	if f.Generation == 0 {
+		f.BeginGeneration(protocol.Stamp{Seq: 1}, 1e18)
+	}
+	for _, v := range values {
+		if err := f.AppendEntry("a", []byte(v), 1e18); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.seal(f, 1e18)
+	for _, m := range w.messages {
+		m.Origin = e.Key
+		pages := k.segments[m.To.Name]
+		k.segments[m.To.Name] = applied(pages, openSegment(pages).store(&m))
+		f.Stored(m.Tag)
+	}
+	if err := f.Save(); err != nil {
+		t.Fatal(err)
+	}
+	k.pages = applied(k.pages, w.changes)
+}
+
+// A declared loss sets the key back, but not its segments. They must not keep other entries for the same offsets.
+func TestStoreReplacesUnlistedEntries(t *testing.T) {
+	lost, kept := strings.Repeat("l", flushBytes), strings.Repeat("k", flushBytes)
+	for listed := range 2 {
+		k := key{segments: map[string]protocol.Pages{}}
+		for range listed {
+			k.append(t, kept)
+		}
+		earlier := k.pages
+		for range 3 {
+			k.append(t, lost)
+		}
+		k.pages = earlier
+		k.append(t, kept, kept)
+		for _, pages := range k.segments {
+			r := segmentReader{segment: openSegment(pages)}
+			got := collect(r.at, 0, false, SegmentBytes)
+			if len(got) != listed+2 || slices.ContainsFunc(got, func(b Batch) bool { return bytes.Contains(b.Records, []byte(lost)) }) {
+				t.Errorf("with %d listed entries: got %d in the segment, want %d, and no lost one", listed, len(got), listed+2)
+			}
+		}
+	}
+}
+
+func TestPagesKeepTheirFormat(t *testing.T) {
+	k := key{segments: map[string]protocol.Pages{}}
+	k.append(t, strings.Repeat("x", flushBytes))
+	k.append(t, "tail")
+	got := ""
+	k.segments["k"] = k.pages
+	for _, name := range slices.Sorted(maps.Keys(k.segments)) {
+		for p := range k.segments[name].Each() {
+			got += fmt.Sprintf("%s %q %.160x\n", name, p.Name, p.Data)
+		}
+	}
+	if want, _ := os.ReadFile("testdata/pages-3.txt"); got != string(want) {
+		t.Errorf("stored logs have the pages in testdata/pages-3.txt, but got:\n%s", got)
+	}
+}
+
+func TestStoredAndSentFieldsAreListed(t *testing.T) {
+	formats.Check(t, map[string]reflect.Type{
+		"head":    reflect.TypeFor[fieldHead](),
+		"sweep":   reflect.TypeFor[sweep](),
+		"listing": reflect.TypeFor[listing](),
+		"read":    reflect.TypeFor[Request](),
+		"chunk":   reflect.TypeFor[Chunk](),
+	})
+}
