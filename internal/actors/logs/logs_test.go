@@ -605,7 +605,7 @@ func TestCostOfAppend(t *testing.T) {
 			sent, _ := s.Traffic(owner)
 			first := seq()
 			for n := range count {
-				s.do(key, appending(n, 1, 200-len("<even 10>")))
+				s.do(key, appending(n, 1, 176)) // 200 bytes with the key and the names of the fields
 			}
 			synctest.Wait()
 			total, _ := s.Traffic(owner)
