@@ -417,6 +417,9 @@ func (c *Cluster) awaitChange(id string) {
 	})
 }
 
+// drainTimeout outlasts the wait of a real server. Without it, a watcher's polls would keep the member forever.
+const drainTimeout = 10 * time.Second
+
 // drain drains member i after its removal: it stops Any from returning the member, and waits until
 // the calls in flight through it have been answered.
 func (c *Cluster) drain(ctx context.Context, i int) {
@@ -424,6 +427,8 @@ func (c *Cluster) drain(ctx context.Context, i int) {
 	m := c.members[i]
 	m.leaving = true
 	c.mu.Unlock()
+	ctx, done := context.WithTimeout(ctx, drainTimeout)
+	defer done()
 	for open := 1; open > 0; {
 		select {
 		case <-time.After(pollInterval): // a caller may have just got the member from Any

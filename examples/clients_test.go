@@ -1,6 +1,7 @@
 package examples
 
 import (
+	"cmp"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -36,7 +37,7 @@ func certificates(t *testing.T, program string) (dir string, env []string) {
 // clients need.
 func member(t *testing.T, program string, s process.Settings, env ...string) *process.Member {
 	t.Helper()
-	s.Store, s.Expect, s.Extra = "memory", 1, s.Extra+"ring {\n  replicas = 1\n}\n"
+	s.Store, s.Expect, s.Extra = cmp.Or(s.Store, "memory"), 1, s.Extra+"ring {\n  replicas = 1\n}\n"
 	m, err := process.New(program, t.TempDir(), "dev", s)
 	if err == nil {
 		err = m.Start()

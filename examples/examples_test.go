@@ -44,6 +44,9 @@ func TestExamples(t *testing.T) {
 	}
 	tickets := filepath.Join(bin, "tickets")
 	t.Run("tickets", func(t *testing.T) { t.Parallel(); session(t, tickets) })
+	chat := filepath.Join(bin, "chat")
+	t.Run("chat", func(t *testing.T) { t.Parallel(); session(t, chat) })
+	t.Run("chat page", func(t *testing.T) { t.Parallel(); chatPage(t, chat) })
 	t.Run("live page", func(t *testing.T) { t.Parallel(); livePage(t, tickets) })
 	t.Run("console", func(t *testing.T) { consoleFindsFailedRun(t, tickets) }) // alone, because it is busy for minutes
 	t.Run("browser", func(t *testing.T) {
@@ -54,7 +57,7 @@ func TestExamples(t *testing.T) {
 	t.Run("python", func(t *testing.T) { t.Parallel(); python(t, tickets) })
 	for _, m := range mains {
 		name := filepath.Dir(m)
-		if name == "tickets" {
+		if name == "tickets" || name == "chat" {
 			continue // it is a server; see session
 		}
 		t.Run(name, func(t *testing.T) {
@@ -120,9 +123,14 @@ func session(t *testing.T, program string) {
 // publicMember is like member, and also returns the address of the application's own routes.
 func publicMember(t *testing.T, program string) (*process.Member, string) {
 	t.Helper()
+	return publicMemberWith(t, program, "memory")
+}
+
+func publicMemberWith(t *testing.T, program, store string) (*process.Member, string) {
+	t.Helper()
 	addrs, err := process.Addresses(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return member(t, program, process.Settings{Extra: fmt.Sprintf("public_addr = %q\n", addrs[0])}), addrs[0]
+	return member(t, program, process.Settings{Store: store, Extra: fmt.Sprintf("public_addr = %q\n", addrs[0])}), addrs[0]
 }

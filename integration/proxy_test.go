@@ -201,6 +201,48 @@ func (c *cluster) checkStreamsThrough(proxy *api.Client) {
 	}
 }
 
+// Followers of a log get single entries through nginx, from the API and from an application's route.
+// They resume after a restart of the member.
+func TestProxyPassesALog(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	testenv.Program(t, "nginx")
+	t.Parallel()
+	public, err := process.Addresses(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := startClusterWith(t, build(t, "..", "./examples/chat"), 1, process.Settings{Store: chainmail.StorePebble,
+		Extra: fmt.Sprintf("public_addr = %q\nring {\n  replicas = 1\n}\n", public[0])}, nil)
+	config := strings.NewReplacer("MEMBER", c.members[0].HTTP, "LISTEN;", "LISTEN; location / { proxy_pass http://"+public[0]+"; }").
+		Replace(defaultProxies["nginx"])
+	base := c.startProxy("nginx", config, "http://LISTEN/cluster")
+	proxy, site := c.clientOf(base), c.clientOf(strings.TrimSuffix(base, "/cluster"))
+	defer proxy.Close()
+	defer site.Close()
+
+	ctx := waitContext(t)
+	next, stop := iter.Pull2(proxy.FollowLog(ctx, "room", "a//b", url.Values{}))
+	defer stop()
+	cursor := ""
+	for _, text := range []string{"first", "second"} {
+		body, err := site.Stream(ctx, "/rooms/a%2F%2Fb/posts?after="+cursor)
+		c.must(err)
+		defer body.Close()
+		c.must(proxy.Ask(ctx, "room", "a//b", "say", false, map[string]string{"author": "ada", "text": text}, nil))
+		e, err, _ := next()
+		c.must(err)
+		lines := bufio.NewScanner(body)
+		for lines.Scan() && !strings.HasPrefix(lines.Text(), "data: {") {
+		}
+		if !strings.Contains(string(e.Value), text) || !strings.Contains(lines.Text(), text) {
+			t.Fatalf("got %s from the API and %q from the application, want %s", e.Value, lines.Text(), text)
+		}
+		cursor = e.Cursor
+		c.restart(c.members[0])
+		c.awaitReady(c.members...)
+	}
+}
+
 // Blocking queries and a silent stream outlast the read timeouts of the proxies.
 func TestProxyKeepsSilentRequests(t *testing.T) {
 	testenv.SkipUnlessNightly(t)

@@ -22,7 +22,7 @@ import (
 )
 
 func actorsCmd(c *cli) *cobra.Command {
-	return newGroup("actors", "Look at actors, ask them and delete them", actorsListCmd(c), actorsGetCmd(c),
+	return newGroup("actors", "Look at actors, ask them and delete them", actorsListCmd(c), actorsGetCmd(c), actorsLogCmd(c),
 		actorsShowCmd(c), addCallFlags(actorsAskCmd(c), false), actorsDeleteCmd(c), actorsSchemaCmd(c))
 }
 

@@ -276,11 +276,11 @@ func (c *cli) UsageError(format string, args ...any) error { return usage(format
 func (c *cli) Print(v any, table func(w io.Writer)) error {
 	switch c.format {
 	case formatJSON:
-		e := json.NewEncoder(c.stdout)
+		e := json.NewEncoder(printableJSON{c.stdout})
 		e.SetIndent("", "  ")
 		return e.Encode(v)
 	case formatNDJSON:
-		e := json.NewEncoder(c.stdout)
+		e := json.NewEncoder(printableJSON{c.stdout})
 		if rv := reflect.ValueOf(v); rv.Kind() == reflect.Slice {
 			for i := range rv.Len() {
 				if err := e.Encode(rv.Index(i).Interface()); err != nil {

@@ -41,7 +41,7 @@
 //	loss.go, recover.go                     operator
 //	status.go, ring.go, ui.go               status, health, limits, events, ring and ui
 //	actors.go, state.go, types.go           actors, kv and counter; states; schemas
-//	import.go, watch.go, index.go           kv import, watch and index
+//	import.go, watch.go, log.go, index.go   kv import, watch, actors log and index
 //	messages.go, workflow.go, topic.go      messages, workflow and topic
 //	snapshot.go, restore.go                 snapshot
 //	kubernetes.go, kubeapi.go               what the Helm chart runs in its pods

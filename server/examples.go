@@ -56,6 +56,8 @@ var examples = []example{
 	{"actors list kv --prefix user/", "List the keys that begin with user/"},
 	{"actors get restaurant r0", "See a state, with the first entries of its maps, lists and blobs"},
 	{"actors get restaurant r0 --field Menu --limit 1000", "See more entries of one container"},
+	{"actors log room lobby --last 10 --follow", "Print the last ten entries of a log, and then each new one"},
+	{"actors log room lobby --format ndjson", "Export a log, with the cursor of each entry"},
 	{"actors delete customer c3", "Delete a key, after a question"},
 	{"actors show kv greeting", "Compare the replicas of a key"},
 	{"actors ask counter visits get", "Call a method without a message"},

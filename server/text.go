@@ -35,6 +35,16 @@ func (p printable) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
+// printableJSON is like printable, for a json.Encoder, which writes whole values.
+type printableJSON struct{ io.Writer }
+
+func (p printableJSON) Write(b []byte) (int, error) {
+	if _, err := p.Writer.Write(escape.JSON(b)); err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}
+
 // writeTable prints the tab-separated rows that f writes as a table with aligned columns.
 func writeTable(out io.Writer, f func(w io.Writer)) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)

@@ -42,7 +42,7 @@ func printStream[T any](ctx context.Context, c *cli, events iter.Seq2[T, error],
 		case c.format == formatTable:
 			_, err = fmt.Fprintln(c.stdout, line(e))
 		default:
-			err = json.NewEncoder(c.stdout).Encode(e)
+			err = json.NewEncoder(printableJSON{c.stdout}).Encode(e)
 		}
 		limit--
 		if err != nil || limit == 0 {

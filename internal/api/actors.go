@@ -27,6 +27,8 @@ type actorHandlers struct {
 	types *catalog
 	auth  *authorizer
 	long  *longRequests
+
+	logEvents logEvents
 }
 
 // ask serves an HTTP request that calls a method of an actor, and replies with the answer.

@@ -77,7 +77,10 @@ func serveJSON[Req, Resp any](
 
 // WriteError sends err as the error response of an application's own route, for httpapi.Error. It
 // uses the API's format (RFC 9457), without what is meant for operators.
-func WriteError(w http.ResponseWriter, err error) {
+func WriteError(w http.ResponseWriter, err error) { writeProblem(w, publicProblem(err)) }
+
+// publicProblem returns what WriteError sends.
+func publicProblem(err error) *Problem {
 	p := customerProblem(err)
 	p.Hint = ""
 	p.Version = 0
@@ -86,7 +89,7 @@ func WriteError(w http.ResponseWriter, err error) {
 	if own != nil && host.IsErrorStatus(own.HTTPStatus) && !p.UnknownOutcome {
 		p.Status = own.HTTPStatus
 	}
-	writeProblem(w, p)
+	return p
 }
 
 // customerProblem converts err to a new Problem that names no method, type or key of the cluster.

@@ -39,6 +39,8 @@ var (
 	typeParameter   = required("type", "string", "The actor type.")
 	afterParameter  = optional("after", "string", "Only keys after this one.")
 	prefixParameter = optional("prefix", "string", "Only keys that begin with this.")
+	logParameter    = optional("field", "string", "The log, if the type has several.")
+	lastParameter   = optional("last", "integer", "Without a valid cursor: begin with so many of the latest entries, not with the oldest.")
 
 	timeoutOnly    = []parameter{timeoutParameter}
 	findParameters = []parameter{
@@ -308,6 +310,32 @@ var (
 		permission: methodNamed("watch"),
 		query:      []parameter{prefixParameter},
 		media:      "text/event-stream",
+	})
+	readLog = rawRoute[NoBody, LogPage]((*actorHandlers).readLog, route{
+		pattern: "GET /v1/logs/{type}/{key...}", name: "readLog", right: Read, tag: keysTag,
+		summary:    "A page of the entries of a key's log",
+		permission: methodNamed("watch"),
+		query: []parameter{
+			logParameter,
+			optional("after", "string", "Only entries after this cursor."),
+			lastParameter,
+			optional("backward", "boolean", "Begin with the latest entry."),
+			optional("before", "string", "Only entries before this cursor. It implies backward."),
+			optional("limit", "integer", "How many entries; the default is 100, and the most is 1000."),
+			timeoutParameter,
+		},
+	})
+	followLog = rawRoute[NoBody, LogEntry]((*actorHandlers).followLog, route{
+		pattern: "GET /v1/follow/{type}/{key...}", name: "followLog", right: Read, tag: keysTag,
+		summary: "The entries of a key's log, and then each new one, as server-sent events. The ID of each is its " +
+			"cursor. An event of the type reset says that the cursor is no longer valid, and that the stream begins again.",
+		permission: methodNamed("watch"),
+		query: []parameter{
+			logParameter,
+			optional("after", "string", "Only entries after this cursor. Browsers send it as Last-Event-ID."),
+			lastParameter,
+		},
+		media: "text/event-stream",
 	})
 	Import = jsonRoute((*actorHandlers).importRows, route{
 		pattern: "POST /v1/import/{type}", name: "importValues", right: Write, tag: keysTag,

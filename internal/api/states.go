@@ -27,7 +27,7 @@ type State struct {
 type StateField struct {
 	Name string `json:"name"`
 	Decoded
-	Container string       `json:"container,omitempty"` // map, list or blob
+	Container string       `json:"container,omitempty"` // map, list, blob or log
 	Len       int64        `json:"len,omitempty"`       // of the whole container: entries, or the bytes of a blob
 	Entries   []StateEntry `json:"entries,omitempty"`
 	Next      string       `json:"next,omitempty"` // the value of ?after= for its next page; "" after the last

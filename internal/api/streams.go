@@ -15,17 +15,35 @@ type event struct {
 	heartbeat []byte // is sent while no other event follows; may be empty
 }
 
-// sendEvents writes the events, and ends the stream. An error before the first event is
-// returned, and becomes an ordinary error response. A later error is sent as a final event of type
-// "problem".
-func (s *stream) sendEvents(r *http.Request, events iter.Seq2[event, error]) error {
-	defer s.reset()
-	l, w := s.long, s.ResponseWriter
+// sendEvents is writeEvents for a route of the API. It counts the stream against the limit of its caller,
+// and ends it when the server closes.
+func (l *longRequests) sendEvents(s *stream, r *http.Request, events iter.Seq2[event, error]) error {
 	exit, err := l.enterKeyWait(r)
 	if err != nil {
 		return err
 	}
 	defer exit()
+	return s.writeEvents(r, problemOf, func(yield func(event, error) bool) {
+		for e, err := range events {
+			if !yield(e, err) {
+				return
+			}
+			select {
+			case <-l.closed:
+				yield(event{}, l.stopping())
+				return
+			default:
+			}
+		}
+	})
+}
+
+// writeEvents writes the events, and ends the stream. An error before the first event is returned,
+// and becomes an ordinary error response. A later error is converted by explain, and sent as a final
+// event of type "problem".
+func (s *stream) writeEvents(r *http.Request, explain func(error) *Problem, events iter.Seq2[event, error]) error {
+	defer s.reset()
+	w := s.ResponseWriter
 	out := &eventWriter{w: w}
 	defer out.close()
 	began := false
@@ -36,16 +54,12 @@ func (s *stream) sendEvents(r *http.Request, events iter.Seq2[event, error]) err
 		}
 		return s.write(text, out.write)
 	}
-	sendProblem := func(err error) {
-		text, _ := json.Marshal(problemOf(err)) // a problem can always be encoded
-		send(fmt.Appendf(nil, "event: problem\ndata: %s\n\n", text))
-	}
 	for e, err := range events {
 		if err != nil && !began {
 			return err
 		}
 		if err != nil {
-			sendProblem(err)
+			send(problemEvent("problem", explain(err)))
 			return nil
 		}
 		// A HEAD request must end here, or it would block the caller's next request on this
@@ -56,16 +70,16 @@ func (s *stream) sendEvents(r *http.Request, events iter.Seq2[event, error]) err
 		if len(e.heartbeat) > 0 {
 			out.setHeartbeat(e.heartbeat)
 		}
-		select {
-		case <-l.closed:
-			sendProblem(l.stopping())
-			return nil
-		default:
-		}
 	}
 	// Without this event, the client would assume a lost connection, and resume the stream.
 	send([]byte("event: end\ndata:\n\n"))
 	return nil
+}
+
+// problemEvent returns an event of the given type whose data is p.
+func problemEvent(kind string, p *Problem) []byte {
+	text, _ := json.Marshal(p) // a problem can always be encoded
+	return fmt.Appendf(nil, "event: %s\ndata: %s\n\n", kind, text)
 }
 
 func (l *longRequests) stopping() error {

@@ -177,7 +177,7 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 		start = nil // the retention may overtake fixed offsets before the first event
 	}
 	s := h.long.newStream(w)
-	return s.sendEvents(r, func(yield func(event, error) bool) {
+	return h.long.sendEvents(s, r, func(yield func(event, error) bool) {
 		out := newTopicEncoder(at, isBackward)
 		if !yield(out.position(), context.Cause(ctx)) {
 			return

@@ -181,16 +181,20 @@ func sendBody(b *budget.Budget, w http.ResponseWriter, r *http.Request, status i
 type stream struct {
 	meter
 	calls.Sender
-	long *longRequests
+	budget *budget.Budget
+}
+
+func newStream(b *budget.Budget, s calls.Sender, w http.ResponseWriter) *stream {
+	return &stream{meter: *newMeter(b, w), Sender: s, budget: b}
 }
 
 func (l *longRequests) newStream(w http.ResponseWriter) *stream {
-	return &stream{meter: *newMeter(l.budget, w), Sender: calls.Of(l.node), long: l}
+	return newStream(l.budget, calls.Of(l.node), w)
 }
 
 // Do makes a read. If there is no memory for its answer, it discards that and reads again later.
 func (s *stream) Do(ctx context.Context, c calls.Call) (protocol.Result, error) {
-	if c.Method == protocol.WatchMethod || c.Method == protocol.ListMethod {
+	if c.Method == protocol.WatchMethod || c.Method == protocol.ListMethod || c.Method == protocol.ReadLogMethod {
 		s.reset() // these calls are made between events; other reads prefetch
 	}
 	r, err := s.read(ctx, c)
@@ -214,7 +218,7 @@ func (s *stream) read(ctx context.Context, c calls.Call) (protocol.Result, error
 	if c.Method == protocol.ListMethod {
 		if q, _ := calls.ParseListQuery(&c.Request); q.Limit > 1 {
 			var release func()
-			ctx, release = scan.WithPermit(ctx, &s.long.budget.Listings)
+			ctx, release = scan.WithPermit(ctx, &s.budget.Listings)
 			defer release()
 		}
 	}

@@ -63,7 +63,7 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 	ctx, done := h.long.untilClosed(r.Context())
 	defer done()
 	s := h.long.newStream(w)
-	return s.sendEvents(r, func(yield func(event, error) bool) {
+	return h.long.sendEvents(s, r, func(yield func(event, error) bool) {
 		for e, err := range events(ctx, s, typ) {
 			if e.Key == "" { // a progress notification
 				s.reset()

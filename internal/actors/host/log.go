@@ -91,8 +91,19 @@ func (l *Log) Read(ctx context.Context, s calls.Sender, key, cursor string, d lo
 	if l.d.err != nil {
 		return func(yield func(logs.Entry, error) bool) { yield(logs.Entry{}, l.d.err) }
 	}
-	r := logs.Reader{Key: protocol.Key{Type: l.d.Name, Name: key}, Field: l.field.name, Sender: s}
-	return r.AtCursor(ctx, cursor, d)
+	return l.reader(s, key).AtCursor(ctx, cursor, d)
+}
+
+// BeforeLast returns the cursor after which the last count entries of a key's log follow.
+func (l *Log) BeforeLast(ctx context.Context, s calls.Sender, key string, count uint64) (string, error) {
+	if l.d.err != nil {
+		return "", l.d.err
+	}
+	return l.reader(s, key).BeforeLast(ctx, count)
+}
+
+func (l *Log) reader(s calls.Sender, key string) *logs.Reader {
+	return &logs.Reader{Key: protocol.Key{Type: l.d.Name, Name: key}, Field: l.field.name, Sender: s}
 }
 
 // Decode decodes the value of an entry that is not redacted into the zero value that v points to.

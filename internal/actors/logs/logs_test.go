@@ -261,11 +261,13 @@ func TestReadFromAnyCursor(t *testing.T) {
 		if got, want := string(must(log.JSON(e))), `{"N":89,"Text":"\u003codd 89\u003e"}`; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
-		for _, cursor := range []string{"7", all[0].Cursor + "0", logs.Cursor(0, 1), logs.Cursor(1, 1<<64-1)} {
+		for _, cursor := range []string{"7", all[0].Cursor + "0", logs.Cursor(0, 1)} {
 			_, err := take(1, s.posts.Read(s.ctx(), s, "a", cursor))
 			wantError(t, err, rpc.ErrRejected)
 		}
-		_, err := take(1, s.posts.Read(s.ctx(), s, "b", all[0].Cursor))
+		_, err := take(1, s.posts.Backward(s.ctx(), s, "a", logs.Cursor(1, 1<<64-1))) // only a follower gets this one
+		wantError(t, err, rpc.ErrRejected)
+		_, err = take(1, s.posts.Read(s.ctx(), s, "b", all[0].Cursor))
 		wantError(t, err, rpc.ErrCompacted)
 	})
 }

@@ -1,9 +1,11 @@
 package logs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 	"time"
 
@@ -119,9 +121,14 @@ type Entry struct {
 	Key      string
 	Value    []byte
 	Redacted bool
+	Resume   string // only in a progress notification, which has no Cursor: the cursor at which to resume
 }
 
 const cursorFormat = "%016x-%016x"
+
+// beforeFirst is the offset in the cursor of a follower that waits for offset 0. Its generation is 0 if
+// the log does not exist yet.
+const beforeFirst = math.MaxUint64
 
 // Cursor returns the cursor of an entry.
 func Cursor(generation, offset uint64) string { return fmt.Sprintf(cursorFormat, generation, offset) }
@@ -142,7 +149,8 @@ func (r *Reader) AtCursor(ctx context.Context, cursor string, d Direction) iter.
 		return r.Entries(ctx, q, d)
 	}
 	_, _ = fmt.Sscanf(cursor, cursorFormat, &q.Generation, &q.Offset) // the comparison finds all errors
-	if cursor != Cursor(q.Generation, q.Offset) || q.Generation == 0 || q.Offset+1 == 0 {
+	isEntry := q.Generation != 0 && q.Offset != beforeFirst
+	if cursor != Cursor(q.Generation, q.Offset) || !isEntry && (q.Offset != beforeFirst || d == Backward) {
 		err := r.fail(rpc.ErrRejected, "%.64q is not a cursor; pass that of an entry, or none", cursor)
 		return func(yield func(Entry, error) bool) { yield(Entry{}, err) }
 	}
@@ -152,8 +160,26 @@ func (r *Reader) AtCursor(ctx context.Context, cursor string, d Direction) iter.
 	return r.Entries(ctx, q, d)
 }
 
+// BeforeLast returns the cursor after which the last count entries follow, or "" if there are no others.
+func (r *Reader) BeforeLast(ctx context.Context, count uint64) (string, error) {
+	// No entry is before offset 0, so the answer has only the bounds.
+	c, err := r.Fetch(Request{Field: r.Field, Backward: true}, func(c calls.Call) ([]byte, error) { return r.send(ctx, c) })
+	if err != nil || c.Next-c.First <= count {
+		return "", r.explain(err)
+	}
+	return Cursor(c.Generation, c.Next-count-1), nil
+}
+
+// explain replaces the error of an owner that does not know logs yet.
+func (r *Reader) explain(err error) error {
+	if calls.AppCode(err) == protocol.AppNoMethod && r.Sender.Placement().Cluster() < upgrade.Logs {
+		return r.fail(rpc.ErrUnavailable, "%s", NeedsUpgrade)
+	}
+	return err
+}
+
 // Entries yields the entries from the position in q on, or those before it. An error ends the iteration.
-// Live also yields a zero Entry once the key has accepted the position, and after each poll without entries.
+// Live also yields a progress notification once the key has accepted the position, and after each poll without entries.
 func (r *Reader) Entries(ctx context.Context, start Request, d Direction) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		q, end := start, uint64(0)
@@ -169,14 +195,11 @@ func (r *Reader) Entries(ctx context.Context, start Request, d Direction) iter.S
 		}
 		for isFirst := true; ; isFirst = false {
 			c, err := next()
-			if calls.AppCode(err) == protocol.AppNoMethod && r.Sender.Placement().Cluster() < upgrade.Logs {
-				err = r.fail(rpc.ErrUnavailable, "%s", NeedsUpgrade)
-			}
 			if err != nil {
-				yield(Entry{}, err)
+				yield(Entry{}, r.explain(err))
 				return
 			}
-			if d == Live && (isFirst || len(c.Batches) == 0) && !yield(Entry{}, nil) {
+			if d == Live && (isFirst || len(c.Batches) == 0) && !yield(q.progress(&c), nil) {
 				return
 			}
 			if isFirst {
@@ -188,6 +211,11 @@ func (r *Reader) Entries(ctx context.Context, start Request, d Direction) iter.S
 			q.Waits = d == Live
 		}
 	}
+}
+
+// progress returns the notification for a follower that has got the answer c to q.
+func (q *Request) progress(c *Chunk) Entry {
+	return Entry{Resume: Cursor(cmp.Or(c.Generation, q.Generation), q.offsetIn(c.First)-1)} // wraps to beforeFirst
 }
 
 // advance yields the entries of the answer to q, and makes q the request for those that follow.

@@ -6,6 +6,7 @@ import {
   Filters, html, KeyLink, Loaded, NextPage, pageURL, Problem, Reload, Section, Table, Time, Title, useState, Value,
 } from "./components.js";
 import { count, few, percent } from "./format.js";
+import { Log } from "./logs.js";
 
 const pageSize = 50;
 
@@ -98,6 +99,7 @@ function KeyTable({ type, declared, items, hasOwners }) {
   const fields = declared ?? Array.from(new Set(items.flatMap(item => Object.keys(item.value ?? {}))), name => ({ name }));
   const cell = ({ container }, value) => {
     if (!container) return html`<${Value} value=${value} maxLength=${60} />`;
+    if (container === "log") return count(value.next - value.first, "entry", "entries");
     return container === "blob" ? count(value.pages, "block", "blocks") : count(value.pages, "entry", "entries");
   };
   const row = item => [
@@ -136,6 +138,8 @@ export function ActorPage({ overview, type, encodedKey, query }) {
           empty=${stamp ? "The state has no visible field." : "The key has no state. It was never written, or was deleted."} />`}
       <//>
     </section>
+    ${overview.fields[type]?.filter(f => f.container === "log").map(f => html`
+      <${Log} key=${f.name} type=${type} encodedKey=${encodedKey} field=${f.name} />`)}
     <${Section} id="call" title="Call a method"><${Loaded} of=${allowed}>${({ methods }) => html`
       <${MethodChoice} methods=${methods} type=${type} encodedKey=${encodedKey} />`}
     <//><//>

@@ -52,12 +52,13 @@ export const Loaded = ({ of: { data, error }, children }) => html`
 
 // Table has a row for each list of cells. A cell of the last column takes the remaining width.
 // If the columns do not fit, each row wraps, and each cell shows the name of its column.
-export function Table({ columns, rows, empty }) {
+// keys identifies the rows, if they can move.
+export function Table({ columns, rows, keys = [], empty }) {
   if (!rows.length) return html`<p class="none">${empty}</p>`;
   const td = (cell, i) => html`<td data-column=${columns[i]}><div>${cell === "" ? null : cell}</div></td>`;
   return html`<${Fitted} wrapsIfNarrow=${columns.length > 2}><table>
     <thead><tr>${columns.map(name => html`<th scope="col">${name}</th>`)}</tr></thead>
-    <tbody>${rows.map(cells => html`<tr>${cells.map(td)}</tr>`)}</tbody>
+    <tbody>${rows.map((cells, i) => html`<tr key=${keys[i]}>${cells.map(td)}</tr>`)}</tbody>
   </table><//>`;
 }
 

@@ -2,9 +2,11 @@
 package escape
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 	"unicode"
+	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -23,4 +25,20 @@ func Unprintable(s, keep string) string {
 		s = s[n:]
 	}
 	return b.String()
+}
+
+// JSON returns JSON text with the same meaning, in which the unprintable characters that package json
+// leaves as they are, such as U+009B, are escaped. Invalid UTF-8 becomes U+FFFD.
+func JSON(text []byte) []byte {
+	out := make([]byte, 0, len(text))
+	for _, r := range string(text) {
+		if r < ' ' || unicode.IsPrint(r) { // the former can only be white space between values
+			out = utf8.AppendRune(out, r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			out = fmt.Appendf(out, `\u%04x`, unit)
+		}
+	}
+	return out
 }
