@@ -4,8 +4,8 @@
 //
 // Two workloads run side by side. Callers use plain keys; their model knows which calls must
 // succeed, how fast, and what the limits may refuse. Workers use watchers, locks, queues, reminders,
-// durable messages, TTL, workflows, indexes, topics and restores. Both meet every kind of fault.
-// Some scripts with low limits have no workers, because only then can each refusal be predicted.
+// durable messages, TTL, workflows, indexes, topics, logs and restores. Both meet every kind of
+// fault. Some scripts with low limits have no workers, because only then can each refusal be predicted.
 //
 // The run:
 //
@@ -51,6 +51,8 @@
 //	restores.go      repeated calls, across restores of a key, a type and everything
 //	workflows.go     a workflow in two programs
 //	indexes.go       indexes, a change feed and a watcher of all keys
+//	chats.go         a log that is trimmed, redacted, deleted and restored, and its segments
+//	followers.go     its followers and readers
 //	releases.go      programs that differ in their schema, indexes and messages
 //	fields.go        messages that set fields which some programs lack
 //

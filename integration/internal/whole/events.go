@@ -165,11 +165,13 @@ func (w injector) awaitSafeToStop(i int) bool {
 	return false
 }
 
+var errNoMember = errors.New("no member runs")
+
 // checkStable returns an error while it is not safe to stop another member.
 func (w *world) checkStable() error {
 	n := w.newest()
 	if n == nil {
-		return errors.New("no member runs")
+		return errNoMember
 	}
 	p := coordinator.Of(n).Placement()
 	if p.Running != nil || p.Stage != membership.StageStable || len(p.Base) == 0 {

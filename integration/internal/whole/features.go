@@ -44,7 +44,7 @@ func (w *world) featureTypes(p program) []actor.Registered {
 	return append(indexedPrograms[p.schema].types(), lock.Type, queue.Type, senders, callLogs, accounts,
 		childWorkflow, stepLimit, sagas[p.schema],
 		versionedPrograms[p.schema].typ, w.idempotentProgram(p.schema).typ, p.release.program().typ,
-		w.basketType(p.schema), kiosks)
+		w.basketType(p.schema), kiosks, chatPrograms[p.schema].typ)
 }
 
 // runFeatures runs the steps, and the workers until all faults have ended. Then it checks the
@@ -79,6 +79,10 @@ func (w *world) runFeatures() bool {
 	}
 	load.start(f.sendBaskets)
 	load.start(w.newCashier().run)
+	load.start(f.editChats)
+	for i := range uint64(chatFollowers) {
+		load.start(func(ctx context.Context) { f.followChats(ctx, w.newChatReader(1+i)) })
+	}
 	f.startConditionalLoad()
 	defer func() { f.conditional.tasks.stop() }()
 
@@ -101,6 +105,7 @@ func (w *world) runFeatures() bool {
 	}
 	f.conditional.finish()
 	f.checkMessages()
+	f.checkChat()
 	f.checkIndexed(view, workers)
 	return true
 }

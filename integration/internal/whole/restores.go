@@ -80,7 +80,7 @@ func (c *cashier) run(ctx context.Context) {
 		n := pick(c.rnd, running...).node
 		switch k := c.rnd.IntN(10); {
 		case k == 0 && len(c.saved) < 2:
-			if keys, err := c.save(ctx, n, kiosks.Name()); err == nil {
+			if keys, err := takeSnapshot(ctx, n, kiosks.Name()); err == nil {
 				c.saved = append(c.saved, keys)
 			}
 		case k <= 2 && len(c.saved) > 0:
@@ -108,8 +108,8 @@ func (c *cashier) sell(ctx context.Context, n *chainmail.Node, order int) error 
 	return err
 }
 
-// save reads a snapshot of some types, or of all.
-func (c *cashier) save(ctx context.Context, n *chainmail.Node, types ...string) (keys []raw.SavedKey, err error) {
+// takeSnapshot reads a snapshot of some types, or of all.
+func takeSnapshot(ctx context.Context, n *chainmail.Node, types ...string) (keys []raw.SavedKey, err error) {
 	self := internalmember.Of(n)
 	q := raw.SnapshotQuery{Types: types}
 	if q.Snapshot, err = self.BeginSnapshot(ctx); err != nil {
@@ -159,15 +159,25 @@ func (c *cashier) restoreEverything() {
 			do("sell", func(ctx context.Context) error { return c.sell(ctx, n, order) })
 		}
 	}
+	changeChat := func() {
+		for range keptPosts / 4 {
+			_, _ = chatPrograms[0].edit.Ask(c.w.ctx, n, chatKey(c.w.phase()), drawChatEdit(c.rnd)) // some are meant to fail
+		}
+	}
 	sellUpTo(c.rnd.IntN(kioskOrders) + 1)
+	changeChat()
 	var keys []raw.SavedKey
 	do("save everything", func(ctx context.Context) (err error) {
-		keys, err = c.save(ctx, n)
+		keys, err = takeSnapshot(ctx, n)
 		return err
 	})
 	sellUpTo(kioskOrders)
+	changeChat()
 	do("pause delivery", n.Admin().Messages().Pause)
-	for _, k := range slices.Backward(keys) {
+	slices.Reverse(keys)
+	isSegment := func(k raw.SavedKey) bool { return protocol.IsSegmentType(k.Type) }
+	segments := slices.DeleteFunc(slices.Clone(keys), func(k raw.SavedKey) bool { return !isSegment(k) })
+	for _, k := range append(slices.DeleteFunc(keys, isSegment), segments...) { // a segment asks its key
 		restore := func(ctx context.Context) error {
 			_, err := internalmember.Of(n).Restore(ctx, k.Type, k.Key, k.Pages, true)
 			return err
@@ -178,6 +188,7 @@ func (c *cashier) restoreEverything() {
 	}
 	do("resume delivery", n.Admin().Messages().Resume)
 	sellUpTo(kioskOrders)
+	c.w.checkChat()
 }
 
 // giveUpKeptKeys declares the dead members lost that have the only copies of some keys. Until then, a snapshot of

@@ -234,7 +234,7 @@ func (s *Script) drawWorkers(r *rand.Rand) {
 		s.WorkerPause *= 3
 	}
 	if s.Limits.Queued > 0 { // a watcher is always queued, and watchers get only half of the limit
-		s.Limits.Queued += 2 * s.Workers
+		s.Limits.Queued += 2 * (s.Workers + chatFollowers)
 	}
 	s.Rest = min(s.Rest, time.Minute) // pays for the workers; other scripts are idle for long
 	if r.IntN(2) == 0 {

@@ -19,7 +19,7 @@ var (
 	seeds   = flag.Uint64("seeds", 0, "number of seeds; 0: those of the gate")
 	maximum = flag.Duration("for", 0, "end after this time; 0: run all seeds")
 	rest    = flag.Duration("rest", 0, "how long a cluster is idle after its workload, for example 48h; 0: as its seed says")
-	logs    = flag.Bool("logs", false, "write the logs of all members to stderr")
+	verbose = flag.Bool("logs", false, "write the logs of all members to stderr")
 )
 
 const (
@@ -72,7 +72,7 @@ func runScript(t *testing.T, s *Script) {
 	})
 	defer stuck.Stop()
 	log := hclog.NewNullLogger()
-	if *logs {
+	if *verbose {
 		log = hclog.New(&hclog.LoggerOptions{Level: hclog.Debug, Output: os.Stderr})
 	}
 	testenv.VirtualTime(t, func(t *testing.T) {
