@@ -84,7 +84,9 @@ func (r *chatReader) readSome(ctx context.Context, through actor.Asker, before c
 		x.from = r.marks[max(n-1-r.rnd.IntN(5), 0)]
 	}
 	r.read(ctx, x)
-	if len(x.entries) > 0 {
+	if errors.Is(x.err, rpc.ErrCompacted) {
+		r.marks = nil
+	} else if len(x.entries) > 0 {
 		r.marks = append(r.marks, x.last())
 	}
 }
