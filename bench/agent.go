@@ -8,11 +8,13 @@ import (
 	"net/http"
 	"os"
 	"path"
+	"syscall"
 	"time"
 
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/server"
+	"chainmail/server/httpapi"
 )
 
 // runCommandLine does what the program cluster does with the given arguments.
@@ -41,6 +43,7 @@ func partCommand(profile string, args []string) error {
 type agentRequest struct {
 	StartProfile string // the name of the profile
 	StopProfile  bool
+	Stop         bool // the member stops as on SIGTERM; the answer follows that
 }
 
 // usage is what a member has used since its start, and what it stores now.
@@ -54,11 +57,14 @@ type usage struct {
 // that leaves, so that all work of that member can be counted.
 func partAgent(config string, types []actor.Registered) error {
 	started := make(chan *chainmail.Node, 1)
-	setup := func(_ context.Context, n *chainmail.Node, _ *http.ServeMux) error {
+	ended := make(chan struct{})
+	setup := func(_ context.Context, n *chainmail.Node, mux *http.ServeMux) error {
+		mux.Handle("GET "+linesPath+"{key}", httpapi.Log(n, lines))
 		started <- n
 		return nil
 	}
 	go func() {
+		defer close(ended)
 		if err := runCommandLine(server.Program{Types: types, Setup: setup}, "agent", "--config", config); err != nil {
 			exit(err)
 		}
@@ -77,6 +83,9 @@ func partAgent(config string, types []actor.Registered) error {
 			stopProfile, err = startProfile(q.StartProfile)
 		case q.StopProfile:
 			err = stopProfile()
+		case q.Stop:
+			err = syscall.Kill(os.Getpid(), syscall.SIGTERM)
+			<-ended
 		}
 		if err != nil {
 			return err

@@ -42,6 +42,8 @@ type agents struct {
 	calls   atomic.Int64 // made so far; it selects the next key
 
 	hasOutsideCallers bool // the members have outsideTypes and outsideMemoryBytes
+	// publicAddrs has the public_addr of each member. If it is nil, they have none.
+	publicAddrs map[string]string
 
 	phase       string        // name of the running measurement, or ""
 	commandTime time.Duration // processor time of its commands
@@ -104,8 +106,11 @@ func (a *agents) add(ids ...string) (err error) {
 		memoryBytes = outsideMemoryBytes
 	}
 	memory := cmp.Or(os.Getenv(memoryVariable), fmt.Sprint(memoryBytes))
-	s := process.Settings{Store: "pebble", Multiplier: 1,
-		Extra: fmt.Sprintf("log_level = \"error\"\nlimits {\n  memory = %q\n}\n", memory)}
+	limits := fmt.Sprintf("memory = %q\n", memory)
+	if a.publicAddrs != nil {
+		limits += fmt.Sprintf("http_connections = %d\n", publicConnections)
+	}
+	s := process.Settings{Store: "pebble", Multiplier: 1, Extra: "log_level = \"error\"\nlimits {\n" + limits + "}\n"}
 	for _, id := range ids {
 		a.configs[id], err = process.New("", a.dir, id, s)
 		if err != nil {
@@ -126,6 +131,14 @@ func (a *agents) add(ids ...string) (err error) {
 				return err
 			}
 			s.Extra += fmt.Sprintf("advertise = %q\n", addr)
+		}
+		if a.publicAddrs != nil {
+			addrs, err := process.Addresses(1)
+			if err != nil {
+				return err
+			}
+			a.publicAddrs[id] = addrs[0]
+			s.Extra += fmt.Sprintf("public_addr = %q\n", addrs[0])
 		}
 		if err := a.configs[id].Configure(s); err != nil {
 			return err

@@ -39,7 +39,7 @@ var (
 	lengths = workflow.New("length", func(_ workflow.Context, text string) (int, error) { return len(text), nil },
 		workflow.Options{})
 
-	outsideTypes = []actor.Registered{notes, texts, lengths}
+	outsideTypes = []actor.Registered{notes, texts, lengths, histories}
 )
 
 const (

@@ -55,6 +55,11 @@ var parts = map[string]func(a arguments) (values, error){
 	"readers":    func(a arguments) (values, error) { return partSlowReaders(a.number(0), a.text(1)) },
 	"cold":       func(a arguments) (values, error) { return partColdReads(a.number(0), a.text(1)) },
 	"outside":    func(a arguments) (values, error) { return partOutside(a.text(0), a.text(1), a.number(2)) },
+	"append":     func(a arguments) (values, error) { return partAppend(a.number(0), a.text(1)) },
+	"long-log":   func(a arguments) (values, error) { return partLongLog(a.number(0), a.text(1)) },
+	"stream":     func(a arguments) (values, error) { return partStream(a.number(0), a.text(1), a.text(2)) },
+	"nats":       func(a arguments) (values, error) { return partPeer("nats", a.number(0), a.text(1), a.text(2)) },
+	"followers":  func(a arguments) (values, error) { return partFollowers(a.number(0), a.text(1)) },
 	"reminders":  func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // peers are the other systems that have a program in a module of their own, by its directory.
-var peers = []string{"dbos", "etcd", "restate"}
+var peers = []string{"dbos", "etcd", "nats", "restate"}
 
 // buildPeer builds the program for a peer in dir. That takes minutes, but only the first time.
 func buildPeer(name, dir string) error {

@@ -8,7 +8,7 @@ import (
 )
 
 // types are the actor types of all members.
-var types = []actor.Registered{sums, alarms, relays, threeSteps, naps, events, totals, tagged}
+var types = []actor.Registered{sums, alarms, relays, threeSteps, naps, events, totals, tagged, histories}
 
 // sum is the smallest useful actor.
 type sum struct{ N int64 }
