@@ -215,6 +215,18 @@ func (p *pair) kept(typ string) string {
 // lossPairs are the cases of TestDeclaredLossPairs. The events are: one replica stops; a minute
 // passes, and the other two are declared lost; an hour passes.
 var lossPairs = map[string]func(*pair, string){
+	"log": func(p *pair, _ string) {
+		key := p.lost("card")
+		p.write(key, edit{Note: "a"})
+		p.next()
+		p.write(key, edit{Note: "lost"})
+		cursor := p.wantNotes(key, "a", "lost")
+		p.next()
+		_, err := testenv.First(p.notes.Follow(p.ctx, p, key, cursor))
+		p.wantError("a follower beyond the end", err, rpc.ErrCompacted)
+		p.write(key, edit{Note: "b"})
+		p.want("the cursor is issued again", p.wantNotes(key, "a", "b"), cursor)
+	},
 	"delete": func(p *pair, _ string) {
 		key := p.lost("card")
 		p.write(key, edit{Add: 1})

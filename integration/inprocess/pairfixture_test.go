@@ -26,14 +26,16 @@ import (
 
 // card is the state of an actor type that uses all features.
 type card struct {
-	Sum  int
-	Mail string // unique
+	Sum   int
+	Mail  string // unique
+	Notes actor.Log[string]
 }
 
 // edit is a change of a card. A zero field changes nothing.
 type edit struct {
 	Add     int
 	Mail    string
+	Note    string
 	TTL     time.Duration
 	Deletes bool
 }
@@ -42,6 +44,11 @@ func (e edit) apply(ctx context.Context, c *card) (int, error) {
 	c.Sum += e.Add
 	if e.Mail != "" {
 		c.Mail = e.Mail
+	}
+	if e.Note != "" {
+		if _, err := c.Notes.Append(ctx, "", e.Note); err != nil {
+			return 0, err
+		}
 	}
 	if e.Deletes {
 		actor.Current(ctx).Delete()
@@ -71,6 +78,7 @@ type cardProgram struct {
 	get    *actor.Method[actor.None, int]
 	byMail *actor.UniqueIndex[card, string]
 	bySum  *actor.SecondaryIndex[card, int]
+	notes  *actor.LogReader[string]
 	feed   *topic.Topic[topic.Change[*card]]
 	log    *topic.Topic[edit]
 	onLog  *topic.Handler                 // a card applies the events that have its key
@@ -95,6 +103,7 @@ func newCardProgram(schema int) *cardProgram {
 	})
 	p.byMail = actor.Unique(p.cards, "mail", func(c *card) []string { return []string{c.Mail} })
 	p.bySum = actor.Index(p.cards, "sum", func(c *card) []int { return []int{c.Sum} })
+	p.notes = actor.LogOf(p.cards, func(c *card) *actor.Log[string] { return &c.Notes })
 	p.feed, p.log = topic.NewFeed("feed", p.cards, topic.Options{Partitions: 1}), topic.New[edit]("log", topic.Options{Partitions: 1})
 	p.onLog = topic.Handle(p.log, p.cards, func(ctx context.Context, c *card, e topic.Event[edit]) (err error) {
 		if e.Key == actor.Current(ctx).Key() {
@@ -215,6 +224,19 @@ func (p *pair) wantSum(key string, want int) {
 		got = e.State.Sum
 	}
 	p.want("the sum of "+key, got, want)
+}
+
+// wantNotes waits until all messages are delivered, and checks the log of a card. It returns the last cursor.
+func (p *pair) wantNotes(key string, want ...string) (cursor string) {
+	p.t.Helper()
+	p.Skip(0)
+	var got []string
+	for e, err := range p.notes.Read(p.ctx, p, key, "") {
+		got = append(got, must(e, err).Value)
+		cursor = e.Cursor
+	}
+	p.want("the notes of "+key, got, want)
+	return cursor
 }
 
 func (p *pair) post(from string, o order, opts ...rpc.Option) {

@@ -145,6 +145,33 @@ func TestWatchPairs(t *testing.T) {
 	})
 }
 
+func TestLogPairs(t *testing.T) {
+	eachPair(t, map[string]func(*pair, string){
+		"index": func(p *pair, key string) {
+			p.write("holder", edit{Mail: "taken"})
+			p.wantDuplicate(key, edit{Note: "undone", Mail: "taken"})
+			p.write(key, edit{Note: "a", Mail: "own"})
+			p.wantDuplicate(key, edit{Note: "undone", Mail: "taken"})
+			p.write(key, edit{Note: "b"})
+			p.wantNotes(key, "a", "b")
+		},
+		"idempotency key": func(p *pair, key string) {
+			p.write(key, edit{Note: "a"}, once)
+			p.write(key, edit{Note: "a"}, once)
+			p.wantNotes(key, "a")
+		},
+		"message": func(p *pair, key string) {
+			p.post("sender", order{To: key, Edits: []edit{{Note: "a"}, {Note: "b"}}})
+			p.wantNotes(key, "a", "b")
+		},
+		"workflow": func(p *pair, key string) {
+			p.startJob("run", key, edit{Note: "a"}, edit{Note: "b"})
+			p.finishJob("run")
+			p.wantNotes(key, "a", "b")
+		},
+	})
+}
+
 func TestIndexPairs(t *testing.T) {
 	eachPair(t, map[string]func(*pair, string){
 		"idempotency key": func(p *pair, key string) {
@@ -257,8 +284,12 @@ func TestPermissionPairs(t *testing.T) {
 			"card.edit": func(x *client.Client) error {
 				return failure(p.edit.Ask(ctx, x, "once", edit{Add: 1, Mail: "m"}, once))
 			},
+			"card.watch": func(x *client.Client) error {
+				watched, read := failure(testenv.First(p.cards.Watch(ctx, x, "k"))), failure(testenv.First(p.notes.Read(ctx, x, "k", "")))
+				p.want("the class of a read of the log", rpc.ClassOf(read), rpc.ClassOf(watched))
+				return watched
+			},
 			"card.send":      func(x *client.Client) error { return failure(p.send.Ask(ctx, x, "k", order{To: "sent", Edits: one})) },
-			"card.watch":     func(x *client.Client) error { return failure(testenv.First(p.cards.Watch(ctx, x, "k"))) },
 			"card.find:mail": func(x *client.Client) error { return failure(p.byMail.Count(ctx, x, "m")) },
 			"job.start":      func(x *client.Client) error { return p.job.Start(ctx, x, "run", order{To: "called", Edits: one}) },
 			"log.subscribe":  func(x *client.Client) error { return p.onLog.Subscribe(ctx, x, "told") },
@@ -267,7 +298,7 @@ func TestPermissionPairs(t *testing.T) {
 				return p.log.PublishBatch(ctx, x, []topic.Record[edit]{{Key: "told", Value: one[0]}})
 			},
 		}
-		p.write("k", edit{Add: 1}) // so that the feed has an event
+		p.write("k", edit{Add: 1, Note: strings.Repeat("n", 40_000)}) // so that the feed has an event, and the log a segment
 		for round := 1; round <= 2; round++ {
 			for permission, use := range uses {
 				p.wantError("with only "+permission, use(p.Client(func(c *client.Config) { c.Token = "+" + permission })), nil)
