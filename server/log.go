@@ -64,7 +64,7 @@ func printLog(ctx context.Context, c *cli, entries iter.Seq2[api.LogEntry, error
 	}()
 	return printStream(ctx, c, entries, limit, func(e api.LogEntry) string {
 		last = e.Cursor
-		content := dash(oneLine(e.Name.String())) + "  " + decodedText(api.Decoded{Value: e.Value, Error: e.Error})
+		content := dash(oneLine(e.String())) + "  " + decodedText(api.Decoded{Value: e.Value, Error: e.Error})
 		if e.Redacted {
 			content = "(redacted)"
 		}

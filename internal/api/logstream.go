@@ -18,7 +18,6 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/logs"
-	"chainmail/internal/budget"
 	"chainmail/rpc"
 )
 
@@ -65,8 +64,7 @@ func (h *LogHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	q, err := newLogRead(h.Log, r, followerCursor(r))
 	if err == nil {
-		serving, _ := ctx.Value(budgetKey{}).(*budget.Budget)
-		s := newStream(cmp.Or(BudgetOf(h.Asker), serving, &budget.Process), calls.Of(h.Asker), w)
+		s := newStream(cmp.Or(BudgetOf(h.Asker), servingBudget(r)), calls.Of(h.Asker), w)
 		err = s.writeEvents(r, publicProblem, h.events.follow(ctx, s, q, publicProblem))
 	}
 	if err := keepReconnecting(w, err, publicProblem); err != nil {

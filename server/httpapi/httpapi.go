@@ -16,7 +16,7 @@
 // 127.0.0.1:8080/chainmail. Commands that contact other members find them by this address.
 // docs/reference/routes.md describes the routes.
 //
-// Method, JSON and Error help with the application's own routes.
+// Method, JSON, Log and Error help with the application's own routes.
 package httpapi
 
 import (

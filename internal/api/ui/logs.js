@@ -20,7 +20,7 @@ export function Log({ type, encodedKey, field }) {
     e.offset, html`<${Time} at=${e.time} />`, e.key && showKey(encodeKey(e)),
     e.redacted ? html`<span class="none">redacted</span>` : html`<${Value} value=${e.value} error=${e.error} />`,
   ];
-  return html`<${Section} id=${"log-" + field} title="Log ${field}">
+  return html`<${Section} id="log-${field}" title="Log ${field}">
     <${Loaded} of=${page}>${({ entries }) => html`
       <${Table} columns=${["Offset", "Time", "Key", "Value"]} rows=${entries.map(row)} keys=${entries.map(e => e.cursor)}
         empty="There are no entries." />`}
