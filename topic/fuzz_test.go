@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"chainmail/actor"
+	"chainmail/internal/actors/logs"
 )
 
 // FuzzSegment reads arbitrary bytes as a segment of a change feed. No event may precede the offset.
@@ -14,7 +15,8 @@ func FuzzSegment(f *testing.F) {
 	f.Add(segment, uint64(5))
 	f.Fuzz(func(t *testing.T, data []byte, offset uint64) {
 		c, _ := readSegment(&state{Batches: data}, readRequest{Offset: offset})
-		for e, err := range (reader[Change[int64]]{definition: feed.d, decode: feed.decode}).events(0, c.Batches, offset, noEnd) {
+		r := reader[Change[int64]]{definition: feed.d, decode: feed.decode}
+		for e, err := range r.events(0, convertBatches[logs.Batch](c.Batches), offset, noEnd) {
 			if err == nil && e.Offset < offset {
 				t.Errorf("got offset %d, want at least %d", e.Offset, offset)
 			}

@@ -22,7 +22,7 @@ type state struct {
 	Head head `page:"Head"`
 	// The number of an element of Segments is part of the segment's key.
 	Segments    actor.List[logs.Segment]        `page:"Segments"`
-	Tail        actor.List[batch]               `json:"-" page:"Tail"` // the events after those of the segments
+	Tail        actor.List[logs.Batch]          `json:"-" page:"Tail"` // the events after those of the segments
 	Subscribers actor.Map[string, subscription] `page:"Subscribers"`
 
 	Batches []byte `json:"-" page:"Batches"` // an encoded []batch
@@ -35,10 +35,6 @@ type head struct {
 	logs.Head
 	RemindAt int64 `json:"RemindAt"` // 0 if there is no reminder
 }
-
-// A batch has the events that were published to a partition together. Its Records are an encoded
-// []Record[T], as it was sent.
-type batch = logs.Batch
 
 const (
 	// maxTailBytes is the size of the tail at which publishers have to wait for segments to be stored.
@@ -142,7 +138,7 @@ func (p *partition) append(records []byte, count int) error {
 	case h.TailBytes >= maxTailBytes:
 		return protocol.Errorf(protocol.AppOverloaded, "%d bytes of events wait for a segment; see: cluster messages list %s %d",
 			h.TailBytes, p.d.typ.Name, p.number)
-	case (&batch{Records: records}).Size()+reserveBytes > p.turn.FreeBytes():
+	case (&logs.Batch{Records: records}).Size()+reserveBytes > p.turn.FreeBytes():
 		return protocol.Errorf(protocol.AppOverloaded, "the partition is full with %d segments; shorten the retention, "+
 			"or remove the subscribers that lag; see: cluster topic list", p.Segments.Len())
 	}
@@ -261,6 +257,17 @@ type chunk struct {
 	End     uint64  `json:"end"`     // the offset that follows that segment
 }
 
+// A batch has the events that were published to a partition together. Its Records are an encoded []Record[T], as
+// it was sent. It is a type of this package, because the OpenAPI document has it as TopicBatch.
+type batch logs.Batch
+
+func convertBatches[To, From batch | logs.Batch](all []From) (converted []To) {
+	for _, b := range all {
+		converted = append(converted, To(b))
+	}
+	return converted
+}
+
 func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte, error) {
 	var q readRequest
 	var c chunk
@@ -286,7 +293,7 @@ func readSegment(s *state, q readRequest) (c chunk, _ error) {
 			return chunk{}, fmt.Errorf("decode the segment with offset %d: %w", q.Offset, err)
 		}
 	}
-	if n := len(c.Batches); n == 0 || q.Offset < c.Batches[0].Offset || q.Offset >= c.Batches[n-1].End() {
+	if n := len(c.Batches); n == 0 || q.Offset < c.Batches[0].Offset || q.Offset >= (*logs.Batch)(&c.Batches[n-1]).End() {
 		return chunk{}, protocol.Errorf(protocol.AppCompacted, "the segment with offset %d was deleted or lost; the next one begins at %d",
 			q.Offset, q.End)
 	}
@@ -310,7 +317,7 @@ func (p *partition) read(q readRequest) (c chunk, _ error) {
 	if n, s, isListed := p.log.SegmentOf(q.Offset); isListed {
 		return chunk{Segment: p.segmentKey(n).Name, End: s.End}, nil
 	}
-	return chunk{Batches: p.log.ReadTail(q.Offset, q.Backward, logs.SegmentBytes)}, nil
+	return chunk{Batches: convertBatches[batch](p.log.ReadTail(q.Offset, q.Backward, logs.SegmentBytes))}, nil
 }
 
 // checkOffset returns an error unless a reader can begin at an offset. first is the oldest offset

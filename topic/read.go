@@ -117,7 +117,7 @@ func (d *definition) checkOffsets(method string, at Offsets) error {
 
 // fetch reads the events at an offset of a partition, and follows a redirect to the segment that
 // holds them. The function send makes each call.
-func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) ([]byte, error)) ([]batch, error) {
+func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) ([]byte, error)) ([]logs.Batch, error) {
 	for key := strconv.Itoa(partition); ; {
 		var c chunk
 		body, _ := d.typ.Encode(&q) // cannot fail
@@ -128,7 +128,7 @@ func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) (
 		key = c.Segment
 		q.End = c.End
 		if key == "" || err != nil {
-			return c.Batches, err
+			return convertBatches[logs.Batch](c.Batches), err
 		}
 	}
 }
@@ -145,7 +145,7 @@ func (s source) Fetch(q logs.Request, send func(calls.Call) ([]byte, error)) (lo
 }
 
 // events decodes batches, and yields their events with offsets in the range [from, to).
-func (r reader[T]) events(partition int, batches []batch, from, to uint64) iter.Seq2[Event[T], error] {
+func (r reader[T]) events(partition int, batches []logs.Batch, from, to uint64) iter.Seq2[Event[T], error] {
 	return func(yield func(Event[T], error) bool) {
 		for _, b := range batches {
 			if b.End() <= from || b.Offset >= to {
@@ -250,9 +250,9 @@ func (d *definition) oldestAfter(ctx context.Context, a actor.Asker, partition i
 // backwardCursor is the position in one partition of a reader that goes from newer to older
 // events, with the events that it has fetched ahead.
 type backwardCursor[T any] struct {
-	before  uint64     // the next event is the one before this offset
-	batches []batch    // fetched, oldest first
-	events  []Event[T] // of one batch, which is no longer in batches; decoded events take much more memory
+	before  uint64       // the next event is the one before this offset
+	batches []logs.Batch // fetched, oldest first
+	events  []Event[T]   // of one batch, which is no longer in batches; decoded events take much more memory
 }
 
 func (r reader[T]) backward(ctx context.Context, before Offsets) iter.Seq2[Event[T], error] {
@@ -309,7 +309,7 @@ func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[
 
 // batchesBefore fetches the events that precede an offset, for a backward read. It returns no
 // batches if the partition retains no older event.
-func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint64) ([]batch, error) {
+func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint64) ([]logs.Batch, error) {
 	batches, err := r.fetch(partition, readRequest{Offset: offset - 1, Backward: true}, func(c calls.Call) ([]byte, error) {
 		return calls.Poll(ctx, calls.Of(r.asker), c)
 	})

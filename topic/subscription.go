@@ -15,6 +15,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
 	"chainmail/internal/syncx"
@@ -125,7 +126,7 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 
 // firstDropped returns the offset of the first event from next on that sets a field which this program
 // lacks, and the error for it. Otherwise the offset is noEnd.
-func (d *definition) firstDropped(turn *host.Turn, batches []batch, next uint64) (uint64, error) {
+func (d *definition) firstDropped(turn *host.Turn, batches []logs.Batch, next uint64) (uint64, error) {
 	if d.publish == nil { // the events of a change feed are states, which Migrate converts
 		return noEnd, nil
 	}
