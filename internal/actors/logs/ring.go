@@ -3,11 +3,13 @@ package logs
 import (
 	"slices"
 	"sort"
+	"sync/atomic"
 
 	"chainmail/internal/actors/calls"
 )
 
-// ringBytes is how far a follower may lag before it reads by itself. One answer may make a ring larger.
+// ringBytes bounds how far a follower may lag before it reads by itself. A full ring drops its older half,
+// so that few polls copy it. One answer may make a ring larger.
 const ringBytes = 256 << 10
 
 // ring is the calls.Cache of a log: the latest entries that a process has read, without a gap.
@@ -17,11 +19,15 @@ type ring struct {
 	from, to               uint64 // the offsets from to to-1 are in batches
 	batches                []Batch
 	bytes                  int
+	// filled is the highest value of to among the rings that share the array of batches. Only a ring that
+	// ends there may append to it.
+	filled *atomic.Uint64
 }
 
 // newRing returns a ring with only the answer to q.
 func newRing(q Request, c Chunk) *ring {
-	r := &ring{generation: c.Generation, redactions: c.Redactions, first: c.First, from: q.offsetIn(c.First)}
+	r := &ring{generation: c.Generation, redactions: c.Redactions, first: c.First, from: q.offsetIn(c.First),
+		filled: new(atomic.Uint64)}
 	if c.Generation == 0 { // for example after a long poll has timed out
 		r.generation = q.Generation
 		r.redactions = q.Redactions
@@ -32,6 +38,7 @@ func newRing(q Request, c Chunk) *ring {
 	if n := len(r.batches); n > 0 {
 		r.to = r.batches[n-1].End()
 	}
+	r.filled.Store(r.to)
 	return r
 }
 
@@ -45,37 +52,43 @@ func (r *ring) Merge(older calls.Cache) calls.Cache {
 		early, late = late, early
 	}
 	merged := *late
-	merged.first = max(early.first, late.first)
 	if early.from < late.from && late.from <= early.to {
-		before, _ := cut(early.batches, late.from)
-		merged.from = early.from
-		merged.prepend(before, ringBytes)
+		merged = early.extend(late)
+	}
+	merged.first = max(early.first, late.first)
+	if merged.bytes > max(ringBytes, late.bytes) {
+		return merged.Trim(max(ringBytes/2, late.bytes))
 	}
 	return &merged
 }
 
+// extend returns r with the entries of late that follow it.
+func (r *ring) extend(late *ring) ring {
+	longer := *r
+	if !r.filled.CompareAndSwap(r.to, late.to) {
+		longer.batches = slices.Clone(r.batches)
+		longer.filled = new(atomic.Uint64)
+		longer.filled.Store(late.to)
+	}
+	_, added := cut(late.batches, r.to)
+	longer.batches = append(longer.batches, added...)
+	longer.bytes += sizeOf(added)
+	longer.to = late.to
+	return longer
+}
+
 func (r *ring) Trim(maxBytes int) calls.Cache {
 	trimmed := *r
-	trimmed.batches = nil
-	trimmed.bytes = 0
-	trimmed.prepend(r.batches, maxBytes)
+	for trimmed.bytes > maxBytes {
+		trimmed.bytes -= trimmed.batches[0].Size()
+		trimmed.from = trimmed.batches[0].End()
+		trimmed.batches = trimmed.batches[1:]
+	}
+	trimmed.batches = slices.Clone(trimmed.batches) // the old array would keep the dropped entries in memory
 	return &trimmed
 }
 
 func (r *ring) Size() int { return r.bytes }
-
-// prepend adds as many of the batches before those of a new ring as fit in maxBytes. If it leaves some out,
-// the ring begins after them.
-func (r *ring) prepend(before []Batch, maxBytes int) {
-	n := len(before)
-	for ; n > 0 && r.bytes+before[n-1].Size() <= maxBytes; n-- {
-		r.bytes += before[n-1].Size()
-	}
-	if n > 0 {
-		r.from = before[n-1].End()
-	}
-	r.batches = slices.Concat(before[n:], r.batches)
-}
 
 // cut splits batches before the one that has an offset.
 func cut(all []Batch, offset uint64) (before, rest []Batch) {

@@ -1,6 +1,7 @@
 package logs
 
 import (
+	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -14,11 +15,11 @@ func TestRingHasNoGap(t *testing.T) {
 		all = append(all, Batch{Offset: i * batchEntries, Count: batchEntries, Records: make([]byte, ringBytes/5)})
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		r, end := &ring{}, uint64(0)
+		r, end := newRing(Request{}, Chunk{}), uint64(0)
 		for range 8 {
 			offset := rapid.Uint64Range(0, batches*batchEntries-1).Draw(t, "offset")
 			last := rapid.IntRange(int(offset/batchEntries), batches-1).Draw(t, "last batch")
-			answer := newRing(Request{Offset: offset}, Chunk{Batches: all[:last+1]})
+			answer := newRing(Request{Offset: offset}, Chunk{Batches: slices.Clone(all[:last+1])})
 			end = max(end, answer.to)
 			limit := max(ringBytes, answer.bytes, r.bytes)
 			if rapid.Bool().Draw(t, "is newer") {
@@ -42,4 +43,28 @@ func TestRingHasNoGap(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A poll appends in place. That must not change another ring that has grown from the same one.
+func TestRingsShareTheirArray(t *testing.T) {
+	answer := func(offset uint64, text string) *ring {
+		return newRing(Request{Offset: offset}, Chunk{Batches: []Batch{{Offset: offset, Count: 1, Records: []byte(text)}}})
+	}
+	r, copies := answer(0, "x"), 0
+	for offset := uint64(1); offset < 10_000; offset++ {
+		longer := answer(offset, "x").Merge(r).(*ring)
+		if offset%100 == 0 {
+			answer(offset, "other").Merge(r)
+		}
+		if got := string(longer.batches[len(longer.batches)-1].Records); got != "x" {
+			t.Fatalf("got %q at offset %d, want x", got, offset)
+		}
+		if &longer.batches[0] != &r.batches[0] {
+			copies++
+		}
+		r = longer
+	}
+	if copies > 100 {
+		t.Errorf("10,000 polls have copied the ring %d times, want at most 100", copies)
+	}
 }
