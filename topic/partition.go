@@ -11,6 +11,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
@@ -33,6 +34,8 @@ type state struct {
 type head struct {
 	Partitions int `json:"Partitions"` // Options.Partitions of the program that has created the partition
 	logs.Head
+	SealedAt int64 `json:"SealedAt"` // when the store in flight was sent, in Unix nanoseconds
+	TailTime int64 `json:"TailTime"` // of the first batch in the tail
 	RemindAt int64 `json:"RemindAt"` // 0 if there is no reminder
 }
 
@@ -43,6 +46,8 @@ const (
 	maxBatchBytes = messages.MaxBodyBytes + 16<<10
 	// reserveBytes is the part of a partition's state that events leave free for its subscribers.
 	reserveBytes = 256 << 10
+	// resealAfter is the time after which a segment is sent again, in case an operator has discarded the message.
+	resealAfter = time.Minute
 
 	storeMethod  = "@store" // of a segment; the body is state.Batches
 	dropMethod   = "@drop"  // of a segment
@@ -142,7 +147,11 @@ func (p *partition) append(records []byte, count int) error {
 		return protocol.Errorf(protocol.AppOverloaded, "the partition is full with %d segments; shorten the retention, "+
 			"or remove the subscribers that lag; see: cluster topic list", p.Segments.Len())
 	}
-	p.log.Append(records, count, p.turn.Now().UnixNano())
+	now := p.turn.Now().UnixNano()
+	if h.TailBytes == 0 {
+		h.TailTime = now
+	}
+	p.log.Append(records, count, now)
 	h.Partitions = p.d.Partitions
 	p.notifyAll()
 	return p.maintain()
@@ -179,20 +188,34 @@ func (p *partition) maintain() error {
 // earliest returns the lower of two times in Unix nanoseconds, where 0 means never.
 func earliest(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
+// after returns t+d in Unix nanoseconds, without an overflow.
+func after(t int64, d time.Duration) int64 { return int64(due.Wall(t).Add(d)) }
+
 // sealIfDue starts moving the events that the partition holds itself into a new segment, once they
 // are large enough. It also moves old ones, because the retention deletes only segments. It
 // returns when to check again, or 0.
 func (p *partition) sealIfDue() (next int64) {
-	policy := logs.SealPolicy{Bytes: logs.SegmentBytes, OutboxIsFull: p.turn.OutboxIsFull()}
-	if p.d.Retention > 0 {
-		policy.MaxAge = max(p.d.Retention/retentionSteps, 1)
+	h, now := &p.Head, p.turn.Now().UnixNano()
+	// A later time comes from a wrong clock.
+	h.SealedAt = min(h.SealedAt, now)
+	h.TailTime = min(h.TailTime, now)
+	switch {
+	case h.SealTag != "":
+		next = after(h.SealedAt, resealAfter)
+	case h.TailBytes >= logs.SegmentBytes:
+		next = now
+	case h.TailBytes > 0 && p.d.Retention > 0:
+		next = after(h.TailTime, p.d.Retention/retentionSteps)
 	}
-	isDue, next := p.log.SealIsDue(policy, p.turn.Now().UnixNano())
-	if isDue {
+	if next == 0 || next > now {
+		return next
+	}
+	h.SealedAt = now
+	if h.SealTag == "" || !p.turn.OutboxIsFull() {
 		n, batches := p.log.Seal(strconv.FormatUint(p.turn.NextToken(), 10))
-		p.turn.Post(messages.Message{To: p.segmentKey(n), Method: storeMethod, Body: batches, ReplyTo: storedMethod, Tag: p.Head.SealTag})
+		p.turn.Post(messages.Message{To: p.segmentKey(n), Method: storeMethod, Body: batches, ReplyTo: storedMethod, Tag: h.SealTag})
 	}
-	return next
+	return after(now, resealAfter)
 }
 
 func (p *partition) segmentKey(n uint64) protocol.Key {
@@ -204,6 +227,8 @@ func (p *partition) onStored([]byte) error {
 	if !p.log.Stored(p.turn.Received().Tag) {
 		return nil
 	}
+	first, _ := p.Tail.At(p.Tail.First())
+	p.Head.TailTime = first.Time
 	return p.maintain()
 }
 
@@ -220,7 +245,7 @@ func (p *partition) dropSegments() (next int64) {
 		if p.d.MaxBytes > 0 && p.Head.Bytes > p.d.MaxBytes/int64(p.d.Partitions) {
 			next = now
 		} else if p.d.Retention > 0 {
-			next = logs.After(s.Time, p.d.Retention)
+			next = after(s.Time, p.d.Retention)
 		}
 		switch {
 		case !exists || next == 0 || next <= now && p.isNeeded(s):
@@ -230,7 +255,7 @@ func (p *partition) dropSegments() (next int64) {
 			return next
 		case p.turn.OutboxIsFull():
 			// Post ignores the limit of the outbox, and many segments may be due at once.
-			return logs.After(now, time.Second)
+			return after(now, time.Second)
 		}
 		p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.First()), Method: dropMethod})
 		p.log.DropSegment()

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"chainmail/internal/plural"
+	"chainmail/internal/upgrade"
 	"chainmail/internal/view"
 	"chainmail/ring"
 )
@@ -74,15 +75,27 @@ func (p *Placement) TypesOf(m Member) ([]Type, bool) {
 }
 
 // definition returns a member's definition of an actor type, and reports whether it has one. A member
-// that has a type also has the type of its claims; see ClaimSuffix.
+// that has a type also has those that are derived from it; see derivedSuffixes.
 func (p *Placement) definition(m Member, typ string) (Type, bool) {
 	types, _ := p.TypesOf(m)
 	t, ok := findType(types, typ)
-	if indexed, isClaims := strings.CutSuffix(typ, ClaimSuffix); !ok && isClaims && p.wasRegistered(typ) {
-		_, ok = findType(types, indexed)
-		t.Name = typ
+	for _, suffix := range p.derivedSuffixes() {
+		if base, isDerived := strings.CutSuffix(typ, suffix); !ok && isDerived && p.wasRegistered(typ) {
+			_, ok = findType(types, base)
+			t.Name = typ
+		}
 	}
 	return t, ok
+}
+
+// derivedSuffixes make the names of the types for the claims and for the segments of a type. They need no code of the
+// application, so a member runs them even if its program lacks the unique index or the log. Then these work as soon
+// as one member has them, and their keys can be deleted after no member has them any more.
+func (p *Placement) derivedSuffixes() []string {
+	if p.Cluster() < upgrade.Logs {
+		return []string{ClaimSuffix}
+	}
+	return []string{ClaimSuffix, view.SegmentSuffix}
 }
 
 // wasRegistered reports whether any member has ever registered an actor type.

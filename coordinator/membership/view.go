@@ -38,11 +38,10 @@ func (p *Placement) View() *view.Placement {
 		set := view.TypeSet{ID: s.ID}
 		for _, t := range s.Types {
 			set.Types = append(set.Types, p.typeView(t))
-			_, hasClaims := findType(s.Types, t.Name+ClaimSuffix)
-			// A member without a unique index can still run the claims of its type. So a new
-			// unique index works as soon as one member has it.
-			if !hasClaims && p.wasRegistered(t.Name+ClaimSuffix) {
-				set.Types = append(set.Types, p.typeView(Type{Name: t.Name + ClaimSuffix}))
+			for _, suffix := range p.derivedSuffixes() {
+				if _, isListed := findType(s.Types, t.Name+suffix); !isListed && p.wasRegistered(t.Name+suffix) {
+					set.Types = append(set.Types, p.typeView(Type{Name: t.Name + suffix}))
+				}
 			}
 		}
 		v.Types = append(v.Types, set)

@@ -1,11 +1,15 @@
 package protocol
 
-import "strings"
+import (
+	"strings"
+
+	"chainmail/internal/view"
+)
 
 // Package logs implements the logs in the states of actors. The layers below it need these names.
 const (
 	// SegmentSuffix makes the name of the type whose keys are the segments of a type's logs.
-	SegmentSuffix = "@log"
+	SegmentSuffix = view.SegmentSuffix
 	// LogPrefix, a field's name and a slash begin the names of the internal pages of a log.
 	LogPrefix = "@log/"
 	// LogGenerationSuffix follows a field's name in that of the page with the generation of its log.

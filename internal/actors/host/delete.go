@@ -31,8 +31,6 @@ func (d *Type) checkDelete(pages protocol.Pages) error {
 	switch {
 	case d == nil:
 		return nil
-	case protocol.IsSegmentType(d.Name):
-		return errors.New("it is a segment of a log; trim the log, or delete the key that has it")
 	case d.isDerived:
 		return errors.New("it is the claim of a unique value; delete or change the key that has the value")
 	case d.CheckDelete == nil:

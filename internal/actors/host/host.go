@@ -116,7 +116,7 @@ func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
 		feeds: map[string][]*Feed{}, recordWrites: semaphore.NewWeighted(maxRecordWrites)}
 	h.stats.Events = map[Event]*atomic.Uint64{}
-	for _, d := range withAllClaims(cfg.Types) {
+	for _, d := range withAllDerived(cfg.Types) {
 		h.types[d.Name] = d
 		if d.Feed != nil {
 			h.feeds[d.Feed.Source] = append(h.feeds[d.Feed.Source], d.Feed)
@@ -173,7 +173,9 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		// If earlier reminders must run first, dispatch keeps the callers away.
 		h.stats.Expired.Add(1)
 		return h.finishWrite(e, messages.Expire(e, h.env(nil)))
-	case e.Method == protocol.RestoreMethod && h.hasType(e.Key.Type) && !protocol.IsSegmentType(e.Key.Type):
+	case d != nil && protocol.IsSegmentType(d.Name):
+		// Its restore and its delete wait for the key of the log, which a worker of the engine must not do.
+	case e.Method == protocol.RestoreMethod && h.hasType(e.Key.Type):
 		return h.restore(d, e)
 	case e.Method == protocol.DeleteMethod && h.hasType(e.Key.Type):
 		return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return runDelete(d, e) }))

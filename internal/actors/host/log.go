@@ -139,7 +139,7 @@ func (i *instance) runLog(ctx *turnCtx, e *protocol.Execute) (x *protocol.Execut
 		if protocol.IsSegmentType(e.Key.Type) {
 			x, err = logs.RunSegment(e, ctx.turn.received, ctx)
 		} else {
-			x, err = logs.RunKey(e, ctx.turn.received, i.h.env(nil))
+			x, err = logs.RunKey(e)
 		}
 		return err
 	})

@@ -186,7 +186,7 @@ func TypesOf[D Definer](types []D) (out []*Type, err error) {
 		if d.hasUniqueIndex() {
 			registered = append(registered, d.claims)
 		}
-		// If Migrate removes a log, its segments need their type in order to be deleted.
+		// If Migrate removes a log, a new cluster still needs the type in order to restore an earlier snapshot.
 		if hasLog(d.plan) || d.err == nil && hasLog(d.earlierFields()) {
 			registered = append(registered, newSegmentType(d))
 		}
@@ -204,13 +204,16 @@ func TypesOf[D Definer](types []D) (out []*Type, err error) {
 	return out, nil
 }
 
-// withAllClaims returns a result of TypesOf, and the types for the claims of those that have no unique
-// index. Another member's program may have one.
-func withAllClaims(types []*Type) []*Type {
+// withAllDerived returns a result of TypesOf, and the types for the claims and the segments of those that have no
+// unique index or no log. Another program may have one, or may have had it.
+func withAllDerived(types []*Type) []*Type {
 	all := slices.Clone(types)
 	for _, d := range types {
 		if !d.isDerived && !d.hasUniqueIndex() {
 			all = append(all, d.claims)
+		}
+		if !d.isDerived && !hasLog(d.plan) {
+			all = append(all, newSegmentType(d))
 		}
 	}
 	return all
@@ -259,7 +262,7 @@ func CoreTypes(types []*Type) map[string]protocol.TypeConfig {
 		protocol.OutcomeType:  {Idle: internalIdle, Queries: []string{protocol.ReadOutcomeMethod}, HasPlainExpiry: true},
 		protocol.PreImageType: {Idle: internalIdle},
 	}
-	for _, d := range withAllClaims(types) {
+	for _, d := range withAllDerived(types) {
 		out[d.Name] = protocol.TypeConfig{
 			Idle: max(d.Idle, 0), Large: d.IsLarge, Mailbox: d.Mailbox, Queries: d.plainQueries(), LongPolls: d.longPolls(),
 			HasPlainExpiry: !d.hasUniqueIndex(),

@@ -23,8 +23,8 @@ func (h *Host) addChangeMessages(e *protocol.Execute, x *protocol.Executed) {
 	if len(x.Changes) == 0 {
 		return
 	}
-	changes, all := logs.Maintain(e, x.Changes, h.Now)
-	x.Changes = append(x.Changes, changes...)
+	var all []messages.Message
+	x.Changes, all = logs.Maintain(e, x.Changes, h.Now)
 	all = append(all, h.releases(e, x.Changes)...)
 	if feeds := h.feeds[e.Key.Type]; len(feeds) > 0 {
 		if pages, hasChanged := kinds.WatchedAfter(e, x); hasChanged {

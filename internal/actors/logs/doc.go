@@ -8,7 +8,7 @@
 // Package topic uses only Log, and [Follower], with which the live readers of a process share one poll. The
 // rest is for an actor.Log, which [Field] stores in the pages of its key.
 //
-//	key ── store, redact, drop ──► segment    durable messages, whose replies bypass the actor
+//	key ── store, redact, drop ──► segment    durable messages; the write that removes one handles its reply
 //	key ◄──────── lists ────────── segment    "do you need me?", before a drop or a restore
 //	reader ──► key, then segment              queries
 //
@@ -19,12 +19,14 @@
 //  2. Creation and restore begin a generation. Cursors and segments carry it. It begins a new segment, which
 //     replaces whatever has that name. So an offset of a generation never has two different entries.
 //  3. Drops and redactions are sweeps: the key sends one message to the newest segment, where it queues behind
-//     any store, and each reply sends it to the one before. So all pending work is in the key's outbox.
+//     any store, and each reply sends it to the one before. So all pending work is in the key's outbox, where
+//     an operator cannot discard it while the key has a log.
 //  4. A drop is a hint. The segment stays if the key lists it, because the log may have been restored or
 //     created again since.
 //  5. A restore writes keys first, while delivery is paused. A segment then accepts its saved pages only if its
 //     key lists them, and only up to the listed end.
-//  6. Until its sweep has ended, a redaction goes along with each redirect to a segment.
+//  6. Until its sweep has ended, a redaction goes along with each redirect to a segment, and with
+//     each answer to "do you need me?".
 //
 // # Pages
 //

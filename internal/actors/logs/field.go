@@ -23,6 +23,8 @@ const (
 	MaxKeyBytes = protocol.DefaultName
 	// maxPendingRedactions bounds the head, and the answers that redirect to a segment.
 	maxPendingRedactions = 256
+	// sealBytes is by how much sealing may enlarge the head.
+	sealBytes = 40
 )
 
 // Pages has the pages of a key by their whole names.
@@ -52,6 +54,9 @@ type fieldHead struct {
 	SegmentsNext  uint64      `json:"SegmentsNext"`
 	Redactions    uint64      `json:"Redactions"` // how many there have been
 	Pending       []Redaction `json:"Pending"`    // those whose sweeps have not ended
+	// Reserved takes the room that Maintain needs to seal, and is never committed. The size of a handler's changes is
+	// checked before that. If the core refused a write that has passed this check, its message would be tried for ever.
+	Reserved []byte `json:"Reserved,omitempty"`
 }
 
 // Bounds is what everybody who sees a state knows about its log.
@@ -152,8 +157,13 @@ func (f *Field) AppendEntry(key string, value []byte, now int64) error {
 	}
 	f.Append(b.Records, 1, now)
 	f.appended += int64(b.Size())
+	if f.mustSeal() {
+		f.head.Reserved = make([]byte, sealBytes)
+	}
 	return nil
 }
+
+func (f *Field) mustSeal() bool { return f.SealTag == "" && f.TailBytes >= flushBytes }
 
 // Trim removes the entries before an offset.
 func (f *Field) Trim(before uint64) {

@@ -12,15 +12,13 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// The internal methods of logs, besides those of package protocol. All begin with protocol.ReadLogMethod.
+// The internal methods of logs, besides those of package protocol. All begin with protocol.ReadLogMethod. The
+// reply to a durable message has the method of that message.
 const (
-	storeMethod    = "@log.store" // body: the generation, the first offset, 1 for a new segment, and the batches
-	storedMethod   = "@log.stored"
-	dropMethod     = "@log.drop" // body and answer: a sweep
-	droppedMethod  = "@log.dropped"
-	redactMethod   = "@log.redact" // body and answer: a sweep
-	redactedMethod = "@log.redacted"
-	listsMethod    = "@log.lists" // body: the name of a segment; answer: a listing
+	storeMethod  = "@log.store"  // body: the generation, the first offset, 1 for a new segment, and the batches
+	dropMethod   = "@log.drop"   // body and answer: a sweep
+	redactMethod = "@log.redact" // body and answer: a sweep
+	listsMethod  = "@log.lists"  // body: the name of a segment; answer: a listing
 	// OwnReadMethod is protocol.ReadSegmentMethod for the key's own handlers. It bypasses interceptors.
 	OwnReadMethod = "@log.own"
 )
@@ -35,10 +33,11 @@ type sweep struct {
 	Redaction  Redaction `json:"Redaction"`
 }
 
-// listing is what a key expects of one of its segments. It is zero if the key does not need it.
+// listing is what a key expects of one of its segments. Its Generation is 0 if the key does not need it.
 type listing struct {
-	Generation uint64 `json:"Generation"`
-	End        uint64 `json:"End"`
+	Generation uint64      `json:"Generation"`
+	End        uint64      `json:"End"`
+	Pending    []Redaction `json:"Pending"`
 }
 
 // write collects what logs add to one write of their key. It implements Pages.
@@ -78,32 +77,59 @@ func (w *write) SetPage(name string, data []byte) {
 	}
 }
 
-// Maintain returns the page changes and the messages that must be committed with the changes of a write,
-// for the logs that it changes or removes. It needs no definition of the type, because the owner's program
-// may lack a log.
+// Maintain completes the changes of a write for the logs that it changes or removes, and returns the messages
+// that must be committed with them. It needs no definition of the type, because the owner's program may lack a log.
 func Maintain(e *protocol.Execute, changes []protocol.Change, now func() due.Wall) ([]protocol.Change, []messages.Message) {
+	var sent []messages.Message
+	if e.Method == protocol.FetchMethod {
+		changes, sent = handleReplies(e, changes)
+	}
 	fields := changedFields(e, changes)
 	isRestored := e.Method == protocol.RestoreMethod && due.Deletes(changes)
 	if len(fields) == 0 && !isRestored {
-		return nil, nil
+		return changes, sent
 	}
-	w, at := newWrite(e, changes), int64(now())
+	w := newWrite(e, changes)
 	if isRestored {
 		w.keepOnlyDrops(changes)
 	}
 	for _, name := range fields {
 		before, after := Open(newWrite(e, nil), name), Open(w, name)
 		if isRestored && after.Generation != 0 {
-			after.BeginGeneration(e.Next, at)
+			after.BeginGeneration(e.Next, int64(now()))
 		}
-		w.seal(after, at)
+		w.seal(after)
 		// The calls of the key report a page that cannot be decoded. It must not fail a delete or a restore.
 		if after.Save() == nil {
 			w.dropUnlisted(before, after)
 			w.startRedactions(before, after)
 		}
 	}
-	return w.changes, w.messages
+	return append(changes, w.changes...), append(sent, w.messages...)
+}
+
+// handleReplies replaces the replies of segments, which a write would queue for its own key, with their effects. In
+// that queue, a reply could be behind a message whose Append waits for it.
+func handleReplies(e *protocol.Execute, changes []protocol.Change) (_ []protocol.Change, sent []messages.Message) {
+	var replies []messages.Message
+	changes = slices.DeleteFunc(changes, func(ch protocol.Change) bool {
+		if ch.Delete {
+			return false
+		}
+		m, _, _ := messages.Parse(ch.Name, ch.Data)
+		isReply := m.To == e.Key && IsMethod(m.Method)
+		if isReply {
+			replies = append(replies, m)
+		}
+		return isReply
+	})
+	for _, m := range replies {
+		if w := newWrite(e, changes); w.handleReply(&m) == nil { // the calls of the key report the error
+			changes = append(changes, w.changes...)
+			sent = append(sent, w.messages...)
+		}
+	}
+	return changes, sent
 }
 
 // changedFields returns the names of the logs whose internal pages a write changes.
@@ -141,23 +167,24 @@ func (w *write) keepOnlyDrops(restored []protocol.Change) {
 		if _, isReplaced := w.changed[p.Name]; !isReplaced && IsMethod(m.Method) {
 			w.changes = append(w.changes, protocol.Change{Name: p.Name, Delete: true})
 		}
-		if m.Method == dropMethod || m.Method == droppedMethod {
+		if m.Method == dropMethod {
 			w.messages = append(w.messages, m)
 		}
 	}
 }
 
-func (w *write) seal(f *Field, now int64) {
-	policy := SealPolicy{Bytes: flushBytes, OutboxIsFull: w.e.MessageBytes() >= messages.MaxOutboxBytes}
-	if isDue, _ := f.SealIsDue(policy, now); !isDue {
+// seal sends the tail to a segment if it is large enough. A store cannot fail and cannot be discarded, so it is sent once.
+func (w *write) seal(f *Field) {
+	f.head.Reserved = nil
+	if !f.mustSeal() {
 		return
 	}
-	n, batches := f.Seal(w.e.Next.String()) // stamps are never issued twice
+	n, batches := f.Seal(Cursor(f.Generation, f.Tail.First()))
 	body := binenc.AppendNumber(binenc.AppendNumber(nil, f.Generation), f.Tail.First())
 	body = append(binenc.AppendBool(body, n == f.Segments.Next()), batches...)
 	if f.err == nil {
 		w.messages = append(w.messages, messages.Message{To: SegmentKey(w.e.Key, f.name, n), Method: storeMethod, Body: body,
-			ReplyTo: storedMethod, Tag: f.SealTag})
+			ReplyTo: storeMethod, Tag: f.SealTag})
 	}
 }
 
@@ -167,7 +194,7 @@ func (w *write) dropUnlisted(before, after *Field) {
 	keptFirst, keptNext := after.segmentNumbers()
 	for _, r := range [...][2]uint64{{first, min(next, keptFirst)}, {max(first, keptNext), next}} {
 		if r[0] < r[1] {
-			w.sendSweep(dropMethod, droppedMethod, before.name, r[1]-1, sweep{Last: r[0]})
+			w.sendSweep(dropMethod, before.name, r[1]-1, sweep{Last: r[0]})
 		}
 	}
 }
@@ -180,30 +207,27 @@ func (w *write) startRedactions(before, after *Field) {
 	}
 	for _, r := range after.head.Pending {
 		if before.Generation != after.Generation || !slices.Contains(before.head.Pending, r) {
-			w.sendSweep(redactMethod, redactedMethod, after.name, segmentOf(r.To-1), sweep{segmentOf(r.From), after.Generation, r})
+			w.sendSweep(redactMethod, after.name, segmentOf(r.To-1), sweep{segmentOf(r.From), after.Generation, r})
 		}
 	}
 }
 
-func (w *write) sendSweep(method, replyTo, field string, segment uint64, s sweep) {
+func (w *write) sendSweep(method, field string, segment uint64, s sweep) {
 	w.messages = append(w.messages,
-		messages.Message{To: SegmentKey(w.e.Key, field, segment), Method: method, Body: encode(&s), ReplyTo: replyTo})
+		messages.Message{To: SegmentKey(w.e.Key, field, segment), Method: method, Body: encode(&s), ReplyTo: method})
 }
 
-// RunKey runs a method of logs on their key. It must bypass the actor: a reply to an ordinary handler would
-// create a deleted key again, run OnActivate and renew the TTL. m is the durable message that it runs, or nil.
-func RunKey(e *protocol.Execute, m *messages.Message, env messages.Env) (x *protocol.Executed, err error) {
+// RunKey answers a query about the logs of a key. It needs only the pages, and does not load the actor.
+func RunKey(e *protocol.Execute) (x *protocol.Executed, err error) {
 	x, w := e.Outcome(), newWrite(e, nil)
-	switch {
-	case e.Method == protocol.ReadLogMethod:
+	switch e.Method {
+	case protocol.ReadLogMethod:
 		x.Body, x.Waits, err = serveRead(w, e)
-	case e.Method == listsMethod:
+	case listsMethod:
 		field, n := parseSegmentName(string(e.Body))
 		f := Open(w, field)
-		x.Body, err = encode(f.listing(n)), f.err
-	case m != nil:
-		err = w.handleReply(m)
-		x.Changes = messages.AppendSent(e, env, w.changes, w.messages)
+		x.Body = encode(f.listing(n))
+		err = f.err
 	default:
 		err = protocol.Errorf(protocol.AppInvalid, "%s is no segment of a log", e.Key)
 	}
@@ -212,17 +236,17 @@ func RunKey(e *protocol.Execute, m *messages.Message, env messages.Env) (x *prot
 
 func (f *Field) listing(segment uint64) listing {
 	if target, _ := f.target(); f.SealTag != "" && segment == target {
-		return listing{f.Generation, f.sentEnd()}
+		return listing{f.Generation, f.sentEnd(), f.head.Pending}
 	}
 	s, _ := f.Segments.At(segment)
-	return listing{s.Generation, s.End}
+	return listing{s.Generation, s.End, f.head.Pending}
 }
 
 // handleReply handles a segment's reply to a store, a drop or a redaction.
 func (w *write) handleReply(m *messages.Message) error {
 	field, n := parseSegmentName(m.Origin.Name)
 	f := Open(w, field)
-	if m.Method == storedMethod {
+	if m.Method == storeMethod {
 		if f.Stored(m.Tag) {
 			f.Trim(f.First)
 		}
@@ -233,12 +257,12 @@ func (w *write) handleReply(m *messages.Message) error {
 		return err
 	}
 	switch {
-	case m.Method == droppedMethod && n > s.Last:
-		w.sendSweep(dropMethod, droppedMethod, field, n-1, s)
-	case m.Method == droppedMethod || s.Generation != f.Generation:
+	case m.Method == dropMethod && n > s.Last:
+		w.sendSweep(dropMethod, field, n-1, s)
+	case m.Method == dropMethod || s.Generation != f.Generation:
 		// The drop has ended, or the segments that follow are those of another log.
 	case n > s.Last:
-		w.sendSweep(redactMethod, redactedMethod, field, n-1, s)
+		w.sendSweep(redactMethod, field, n-1, s)
 	default:
 		f.head.Pending = slices.DeleteFunc(f.head.Pending, func(r Redaction) bool { return r == s.Redaction })
 		return f.Save()

@@ -3,10 +3,8 @@ package logs
 import (
 	"slices"
 	"sort"
-	"time"
 
 	"chainmail/internal/actors/codec"
-	"chainmail/internal/actors/due"
 )
 
 const (
@@ -16,8 +14,6 @@ const (
 	// flushBytes is the size at which the tail of an actor.Log moves to its open segment. The first write
 	// of an activation sends the whole state, so the tail must be small.
 	flushBytes = 32 << 10
-	// resealAfter is the time after which a store is sent again, in case an operator has discarded it.
-	resealAfter = time.Minute
 )
 
 // Batch is a group of entries that were appended together, and have consecutive offsets. In an
@@ -51,8 +47,6 @@ type Head struct {
 	TailBytes int    `json:"TailBytes"`
 	SealTag   string `json:"SealTag"`   // of the store in flight, or ""
 	SealCount int    `json:"SealCount"` // number of batches in that message
-	SealedAt  int64  `json:"SealedAt"`  // when it was sent, in Unix nanoseconds
-	TailTime  int64  `json:"TailTime"`  // of the first batch in the tail
 }
 
 // List is a list whose elements keep their numbers. actor.List implements it.
@@ -78,9 +72,6 @@ type Log struct {
 func (l *Log) Append(records []byte, count int, now int64) {
 	b := Batch{l.Next, count, now, records}
 	l.Tail.Append(b)
-	if l.TailBytes == 0 {
-		l.TailTime = now
-	}
 	l.Next = b.End()
 	l.resizeTail(b.Size())
 }
@@ -88,36 +79,6 @@ func (l *Log) Append(records []byte, count int, now int64) {
 func (l *Log) resizeTail(bytes int) {
 	l.Bytes += int64(bytes)
 	l.TailBytes += bytes
-}
-
-// After returns t+d in Unix nanoseconds, without an overflow.
-func After(t int64, d time.Duration) int64 { return int64(due.Wall(t).Add(d)) }
-
-// SealPolicy tells when the tail of a log moves to a segment.
-type SealPolicy struct {
-	Bytes        int           // once it has this size
-	MaxAge       time.Duration // or this age, if that is positive
-	OutboxIsFull bool          // if so, a store is not sent a second time
-}
-
-// SealIsDue reports whether the caller must call Seal now. It returns when to ask again, or 0.
-func (l *Log) SealIsDue(p SealPolicy, now int64) (isDue bool, next int64) {
-	// A later time comes from a wrong clock.
-	l.SealedAt = min(l.SealedAt, now)
-	l.TailTime = min(l.TailTime, now)
-	switch {
-	case l.SealTag != "":
-		next = After(l.SealedAt, resealAfter)
-	case l.TailBytes >= p.Bytes:
-		next = now
-	case l.TailBytes > 0 && p.MaxAge > 0:
-		next = After(l.TailTime, p.MaxAge)
-	}
-	if next == 0 || next > now {
-		return false, next
-	}
-	l.SealedAt = now
-	return l.SealTag == "" || !p.OutboxIsFull, After(now, resealAfter)
 }
 
 // target returns the segment that gets the tail, with its number. Only Stored changes that, as long as
@@ -164,9 +125,7 @@ func (l *Log) Stored(tag string) bool {
 	if !l.Segments.Set(n, s) {
 		l.Segments.Append(s)
 	}
-	first, _ := l.Tail.At(l.Tail.First())
 	l.SealTag = ""
-	l.TailTime = first.Time
 	return true
 }
 

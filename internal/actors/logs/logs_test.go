@@ -701,16 +701,18 @@ func TestOtherPrograms(t *testing.T) {
 				s.Settle()
 			}
 		}
-		s.fill("a", 0, 2, 40_000)
-		deploy(actor.NewType("room", actor.Options[titled]{}), s.Owner("room", "a"))
-		s.wantPosts("a", 0, 2)
-		s.Skip(time.Hour)
-		time.Sleep(10 * time.Second)
-		if n := s.wantSegments(); n > 0 {
-			t.Errorf("got %d segments after the expiry, want none", n)
+		for _, members := range [][]int{{s.Owner("room", "a")}, {0, 1, 2}} {
+			s.fill("a", 0, 2, 40_000)
+			deploy(actor.NewType("room", actor.Options[titled]{}), members...)
+			s.wantPosts("a", 0, 2)
+			s.Skip(time.Hour)
+			time.Sleep(10 * time.Second)
+			if n := s.wantSegments(); n > 0 {
+				t.Errorf("without the field on the members %v: got %d segments after the expiry, want none", members, n)
+			}
+			deploy(s.rooms, members...)
 		}
 
-		deploy(s.rooms, 0, 1, 2)
 		s.fill("a", 0, 2, 40_000)
 		next := newScene(t, keeping)
 		next.Cluster, next.asker = s.Cluster, s.asker

@@ -2,6 +2,7 @@ package logs
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -55,7 +56,7 @@ func (k *key) append(t *testing.T, values ...string) {
 			t.Fatal(err)
 		}
 	}
-	w.seal(f, 1e18)
+	w.seal(f)
 	for _, m := range w.messages {
 		m.Origin = e.Key
 		pages := k.segments[m.To.Name]
@@ -89,6 +90,33 @@ func TestStoreReplacesUnlistedEntries(t *testing.T) {
 				t.Errorf("with %d listed entries: got %d in the segment, want %d, and no lost one", listed, len(got), listed+2)
 			}
 		}
+	}
+}
+
+// AskKey implements Asker.
+func (k *key) AskKey(q protocol.Request) ([]byte, error) {
+	x, err := RunKey(&protocol.Execute{Request: q, State: k.pages})
+	return x.Body, err
+}
+
+// A key that equals its snapshot is not restored, so its sweep does not begin again. That may have passed the segment.
+func TestRestoredSegmentGetsPendingRedactions(t *testing.T) {
+	k := key{segments: map[string]protocol.Pages{}}
+	k.append(t, strings.Repeat("secret", flushBytes))
+	w, r := newWrite(&protocol.Execute{State: k.pages}, nil), Redaction{To: 1}
+	f := Open(w, "L")
+	if err := errors.Join(f.Redact(r), f.Save()); err != nil {
+		t.Fatal(err)
+	}
+	k.pages = applied(k.pages, w.changes)
+
+	name := SegmentKey(protocol.Key{Type: "t", Name: "k"}, "L", 0)
+	saved := k.segments[name.Name]
+	redacted, _ := openSegment(saved).redact(r)
+	body := kinds.AppendRestore(nil, kinds.PagesAfter(saved.Each(), nil), kinds.RestoreOptions{Overwrite: true})
+	result, _, err := openSegment(applied(saved, redacted)).restore(&protocol.Execute{Request: protocol.Request{Key: name, Body: body}}, &k)
+	if result != kinds.Same || err != nil {
+		t.Errorf("got the result %d and %v, want that the segment stays as it is", result, err)
 	}
 }
 

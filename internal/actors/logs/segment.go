@@ -59,7 +59,8 @@ func openSegment(pages protocol.Pages) segment {
 	return segment{pages, r.Number(), string(r.Rest())}
 }
 
-// RunSegment runs a method of logs, or a restore, on a segment. m is the durable message that it runs, or nil.
+// RunSegment runs a method of logs, or an operator's restore or delete, on a segment.
+// m is the durable message that it runs, or nil.
 func RunSegment(e *protocol.Execute, m *messages.Message, a Asker) (x *protocol.Executed, err error) {
 	x, s := e.Outcome(), openSegment(e.State)
 	switch e.Method {
@@ -70,9 +71,17 @@ func RunSegment(e *protocol.Execute, m *messages.Message, a Asker) (x *protocol.
 	case dropMethod:
 		x.Body = e.Body
 		x.Changes, err = s.drop(e.Key, a)
+	case protocol.DeleteMethod: // for one that a declared loss has left behind
+		x.Changes, err = s.drop(e.Key, a)
+		if err == nil && len(x.Changes) == 0 {
+			err = protocol.Errorf(protocol.AppInvalid, "it is a segment of a log; trim the log, or delete the key that has it")
+		}
 	case redactMethod:
 		x.Body = e.Body
-		x.Changes, err = s.redact(e.Body)
+		var q sweep
+		if err = decode(e.Body, &q); err == nil {
+			x.Changes, err = s.redact(q.Redaction)
+		}
 	case protocol.RestoreMethod:
 		var result kinds.Restored
 		result, x.Changes, err = s.restore(e, a)
@@ -83,8 +92,8 @@ func RunSegment(e *protocol.Execute, m *messages.Message, a Asker) (x *protocol.
 	return x, err
 }
 
-// store adds a page, in place of all that the key does not list. The segment may have those from an earlier
-// attempt, from another generation, or because a declared loss has set the key back.
+// store adds a page, in place of all that the key does not list. The segment may have those from
+// another generation, or because a declared loss has set the key back.
 func (s segment) store(m *messages.Message) (changes []protocol.Change) {
 	r := binenc.NewReader(m.Body)
 	generation, page, isNew := r.Number(), numbered(entriesPrefix, r.Number()), r.Byte() == 1
@@ -122,27 +131,25 @@ func (s segment) drop(k protocol.Key, a Asker) ([]protocol.Change, error) {
 	return []protocol.Change{{Delete: true}}, nil
 }
 
-func (s segment) redact(body []byte) (changes []protocol.Change, _ error) {
-	var q sweep
-	if err := decode(body, &q); err != nil {
-		return nil, err
-	}
+func (s segment) redact(all ...Redaction) (changes []protocol.Change, _ error) {
 	for p := range s.pages.Under(entriesPrefix, "") {
 		batches, err := parsePage(p)
 		if err != nil {
 			return nil, err
 		}
-		if redactAll(batches, q.Redaction) {
+		if redactAll(batches, all) {
 			changes = append(changes, protocol.Change{Name: p.Name, Data: encode(batches)})
 		}
 	}
 	return changes, nil
 }
 
-// redactAll applies a redaction, and reports whether a batch has changed.
-func redactAll(batches []Batch, r Redaction) (hasChanged bool) {
-	for i := range batches {
-		hasChanged = r.apply(&batches[i]) || hasChanged
+// redactAll applies redactions, and reports whether a batch has changed.
+func redactAll(batches []Batch, all []Redaction) (hasChanged bool) {
+	for _, r := range all {
+		for i := range batches {
+			hasChanged = r.apply(&batches[i]) || hasChanged
+		}
 	}
 	return hasChanged
 }
@@ -166,8 +173,13 @@ func (s segment) restore(e *protocol.Execute, a Asker) (kinds.Restored, []protoc
 	if err != nil || !saved.has(l) {
 		return kinds.Skipped, nil, err
 	}
+	// If the key has kept its state, a sweep may have passed this segment since it was saved.
+	redacted, err := saved.redact(l.Pending...)
+	if err != nil {
+		return 0, nil, err
+	}
+	want := kinds.PagesAfter(saved.pages.Each(), redacted)
 	// The key's tail has the entries after the listed end too. No redaction would look for them here.
-	want := kinds.PagesAfter(saved.pages.Each(), nil)
 	maps.DeleteFunc(want, func(page string, _ []byte) bool { return page != ownerPage && page >= numbered(entriesPrefix, l.End) })
 	have := kinds.PagesAfter(s.pages.Each(), nil)
 	differsOnlyInRedactions := s.has(l) && len(have) == len(want)
@@ -235,8 +247,6 @@ func (s segment) serveRead(e *protocol.Execute) ([]byte, error) {
 		return nil, protocol.Errorf(protocol.AppUnavailable, "the segment of a log lacks offset %d while durable messages "+
 			"are paused; finish the restore, or run: cluster messages resume", q.Offset)
 	}
-	for _, x := range q.Pending {
-		redactAll(batches, x)
-	}
+	redactAll(batches, q.Pending)
 	return encode(batches), r.err
 }

@@ -101,6 +101,11 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 			out.Send(m)
 		}
 	case opDiscardQueue:
+		if protocol.IsSegmentType(b.Peer.Type) && e.State.HasPrefix(protocol.LogPrefix) {
+			// Without a store, the log would take no more entries. Without a redaction, the text would stay stored.
+			return fail(e, protocol.AppInvalid, "the log of %s needs its messages to %s; wait until that segment answers, "+
+				"or delete the key first", e.Key, b.Peer.Key)
+		}
 		for page := range e.State.Under(queueOf(b.Peer.Key), "") {
 			m, _, err := Parse(page.Name, page.Data)
 			if err == nil && protocol.IsInternal(m.OnFailure) { // a workflow step waits for the outcome
