@@ -111,7 +111,7 @@ func (all *audience) measureDeliveries(a *agents) (values, error) {
 
 // changeMembers replaces a member, and then restarts all in turn.
 func (all *audience) changeMembers(a *agents) error {
-	if _, err := a.prepare(replace); err != nil {
+	if err := a.add(replace.add...); err != nil {
 		return err
 	}
 	all.useMembers(a)
