@@ -23,7 +23,7 @@ const (
 	// linesPath begins the route on which partAgent serves the log of a key.
 	linesPath = "/lines/"
 	// appendInterval is the time between two entries of the followed log.
-	appendInterval = 200 * time.Millisecond
+	appendInterval = 500 * time.Millisecond
 	// publicConnections is the setting http_connections. Half of them may be streams of one remote address. The
 	// limit on open files may lower it.
 	publicConnections = 8000
