@@ -233,7 +233,7 @@ func AppendToLog[T any](ctx context.Context, c *Container[LogKey, T], key string
 			return err
 		}
 		offset = l.Next
-		if err := l.AppendEntry(key, data, now); err != nil || l.Generation != 0 {
+		if err := l.AppendEntry(e, key, data, now); err != nil || l.Generation != 0 {
 			return err
 		}
 		l.BeginGeneration(e.Next, now)

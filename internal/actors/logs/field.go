@@ -136,7 +136,7 @@ func Refuse(class rpc.Class, format string, args ...any) error {
 // CheckBacklog returns an error if the tail was too large when the turn of e began. What the handler has appended
 // does not count, or it might never succeed.
 func (f *Field) CheckBacklog(e *protocol.Execute) error {
-	limit := max(e.MaxStateBytes/4, flushBytes)
+	limit := e.MaxStateBytes / 4
 	if f.TailBytes < limit || Open(newWrite(e, nil), f.name).TailBytes < limit {
 		return nil
 	}
@@ -144,8 +144,8 @@ func (f *Field) CheckBacklog(e *protocol.Execute) error {
 		f.TailBytes, f.name, e.Key.Type, e.Key.Name)
 }
 
-// AppendEntry adds an entry with an encoded value.
-func (f *Field) AppendEntry(key string, value []byte, now int64) error {
+// AppendEntry adds an entry with an encoded value, in the turn of e.
+func (f *Field) AppendEntry(e *protocol.Execute, key string, value []byte, now int64) error {
 	b := Batch{Records: append(binenc.Append(nil, key), value...)}
 	switch {
 	case len(key) > MaxKeyBytes || len(value) > MaxEntryBytes:
@@ -157,13 +157,17 @@ func (f *Field) AppendEntry(key string, value []byte, now int64) error {
 	}
 	f.Append(b.Records, 1, now)
 	f.appended += int64(b.Size())
-	if f.mustSeal() {
+	if f.mustSeal(e) {
 		f.head.Reserved = make([]byte, sealBytes)
 	}
 	return nil
 }
 
-func (f *Field) mustSeal() bool { return f.SealTag == "" && f.TailBytes >= flushBytes }
+// mustSeal reports whether the tail must move to a segment. Under a low limit for states, that is well before
+// CheckBacklog refuses appends, or the tail would fill the state for good.
+func (f *Field) mustSeal(e *protocol.Execute) bool {
+	return f.SealTag == "" && f.TailBytes >= min(flushBytes, e.MaxStateBytes/8)
+}
 
 // Trim removes the entries before an offset.
 func (f *Field) Trim(before uint64) {

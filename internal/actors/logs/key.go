@@ -132,14 +132,15 @@ func handleReplies(e *protocol.Execute, changes []protocol.Change) (_ []protocol
 	return changes, sent
 }
 
-// changedFields returns the names of the logs whose internal pages a write changes.
+// changedFields returns the names of the logs whose heads a write changes. Other writes need no message: an append
+// changes the head when it must seal, through fieldHead.Reserved.
 func changedFields(e *protocol.Execute, changes []protocol.Change) (fields []string) {
 	add := func(page string) {
 		rest, isOfLog := strings.CutPrefix(page, protocol.LogPrefix)
 		if !isOfLog {
 			return
 		}
-		if field, _, _ := strings.Cut(rest, "/"); !slices.Contains(fields, field) {
+		if field, element, _ := strings.Cut(rest, "/"); element == "" && !slices.Contains(fields, field) {
 			fields = append(fields, field)
 		}
 	}
@@ -176,7 +177,7 @@ func (w *write) keepOnlyDrops(restored []protocol.Change) {
 // seal sends the tail to a segment if it is large enough. A store cannot fail and cannot be discarded, so it is sent once.
 func (w *write) seal(f *Field) {
 	f.head.Reserved = nil
-	if !f.mustSeal() {
+	if !f.mustSeal(w.e) {
 		return
 	}
 	n, batches := f.Seal(Cursor(f.Generation, f.Tail.First()))

@@ -304,6 +304,15 @@ func TestAppendIsCommittedWithItsHandler(t *testing.T) {
 	})
 }
 
+func TestLogOutgrowsALowLimitForStates(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s := newScene(t, actor.Options[room]{}).start(chainmailtest.Options{Members: 1,
+			Config: func(_ int, c *chainmail.Config) { c.Limits.State = 20_000 }})
+		s.fill("a", 0, 40, 1000)
+		s.wantPosts("a", 0, 40)
+	})
+}
+
 func TestTrim(t *testing.T) {
 	inScene(t, func(t *testing.T, s *scene) {
 		trim := func(before uint64) {

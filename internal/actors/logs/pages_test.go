@@ -45,14 +45,15 @@ func applied(pages protocol.Pages, changes []protocol.Change) protocol.Pages {
 
 // append appends entries with the given values in one write, and delivers the store that follows, if any.
 func (k *key) append(t *testing.T, values ...string) {
-	e := &protocol.Execute{Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}}, State: k.pages}
+	e := &protocol.Execute{Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}}, State: k.pages,
+		MaxStateBytes: protocol.DefaultState}
 	w := newWrite(e, nil)
 	f := Open(w, "L")
 	if f.Generation == 0 {
 		f.BeginGeneration(protocol.Stamp{Seq: 1}, 1e18)
 	}
 	for _, v := range values {
-		if err := f.AppendEntry("a", []byte(v), 1e18); err != nil {
+		if err := f.AppendEntry(e, "a", []byte(v), 1e18); err != nil {
 			t.Fatal(err)
 		}
 	}
