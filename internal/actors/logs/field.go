@@ -136,6 +136,9 @@ func Refuse(class rpc.Class, format string, args ...any) error {
 // CheckBacklog returns an error if the tail was too large when the turn of e began. What the handler has appended
 // does not count, or it might never succeed.
 func (f *Field) CheckBacklog(e *protocol.Execute) error {
+	if f.SealTag == "" { // the limit may have been lowered, and only an append begins to seal
+		return nil
+	}
 	limit := e.MaxStateBytes / 4
 	if f.TailBytes < limit || Open(newWrite(e, nil), f.name).TailBytes < limit {
 		return nil

@@ -94,6 +94,15 @@ func TestStoreReplacesUnlistedEntries(t *testing.T) {
 	}
 }
 
+func TestTailAboveALoweredLimitIsNoBacklog(t *testing.T) {
+	k := key{segments: map[string]protocol.Pages{}}
+	k.append(t, strings.Repeat("x", flushBytes/2))
+	e := &protocol.Execute{State: k.pages, MaxStateBytes: flushBytes}
+	if err := Open(newWrite(e, nil), "L").CheckBacklog(e); err != nil {
+		t.Errorf("got %v, want that an append is accepted, because nothing else would seal the tail", err)
+	}
+}
+
 // AskKey implements Asker.
 func (k *key) AskKey(q protocol.Request) ([]byte, error) {
 	x, err := RunKey(&protocol.Execute{Request: q, State: k.pages})
