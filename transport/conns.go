@@ -209,7 +209,7 @@ func (t *connTable) refuseAll(reason error) {
 }
 
 // drop closes every connection that matches the given predicate, among those whose peer has
-// identified itself. The predicate runs with mu held, so it must not call the Transport.
+// identified itself.
 func (t *connTable) drop(which func(net.Conn, connInfo) bool) {
 	t.mu.Lock()
 	identified := map[net.Conn]connInfo{}

@@ -56,21 +56,30 @@ func writeCertificates(t *testing.T, path string, all ...*issued) {
 	}
 }
 
-// loadChain returns the Set of a member with the given chain, its CA file, and its log.
-func loadChain(t *testing.T, roots []*issued, chain ...*issued) (*Set, string, *bytes.Buffer) {
+// writeChain writes a member's certificate and key.
+func writeChain(t *testing.T, f Files, chain ...*issued) {
+	t.Helper()
+	writeCertificates(t, f.Cert, chain...)
+	key, noKey := x509.MarshalPKCS8PrivateKey(chain[0].key)
+	notWritten := os.WriteFile(f.Key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600)
+	if err := errors.Join(noKey, notWritten); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// loadChain returns the Set of a member with the given chain, its files, and its log.
+func loadChain(t *testing.T, roots []*issued, chain ...*issued) (*Set, Files, *bytes.Buffer) {
 	t.Helper()
 	dir := t.TempDir()
 	f := Files{CA: filepath.Join(dir, "ca"), Cert: filepath.Join(dir, "cert"), Key: filepath.Join(dir, "key")}
 	writeCertificates(t, f.CA, roots...)
-	writeCertificates(t, f.Cert, chain...)
-	key, noKey := x509.MarshalPKCS8PrivateKey(chain[0].key)
-	notWritten := os.WriteFile(f.Key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600)
+	writeChain(t, f, chain...)
 	var log bytes.Buffer
 	set, err := Load(f, nil, hclog.New(&hclog.LoggerOptions{Output: &log}))
-	if err := errors.Join(noKey, notWritten, err); err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
-	return set, f.CA, &log
+	return set, f, &log
 }
 
 func TestExpiryIsTheFirstInTheChain(t *testing.T) {
@@ -100,24 +109,26 @@ func TestPeerLosesTrustWithItsChain(t *testing.T) {
 	for _, x := range []struct {
 		name        string
 		roots       []string
+		renewedBy   string // the CA of the member's new certificate, if it gets one
 		after       time.Duration
 		keepsCaller bool
 		keepsMember bool
 	}{
 		{name: "nothing changes", roots: []string{"own", "other"}, keepsCaller: true, keepsMember: true},
 		{name: "its CA is dropped", roots: []string{"own"}},
+		{name: "all CAs are replaced", roots: []string{"next"}, renewedBy: "next"},
 		{name: "its intermediate CA expires", roots: []string{"own", "other"}, after: 3 * day},
 		{name: "the CA file is a wrong one", roots: []string{"wrong"}, keepsMember: true},
 		{name: "the clock is years ahead", roots: []string{"own", "other"}, after: 999 * day, keepsMember: true},
 	} {
 		testenv.VirtualTime(t, func(t *testing.T) {
 			cas := map[string]*issued{}
-			for _, name := range []string{"own", "other", "wrong"} {
+			for _, name := range []string{"own", "other", "wrong", "next"} {
 				cas[name] = sign(t, name, nil, 900*day)
 			}
 			issuing := sign(t, "issuing", cas["other"], 2*day)
 			peer := []*x509.Certificate{sign(t, "peer", issuing, 300*day).Certificate, issuing.Certificate}
-			set, caFile, _ := loadChain(t, []*issued{cas["own"], cas["other"]}, sign(t, "m1", cas["own"], 300*day))
+			set, files, _ := loadChain(t, []*issued{cas["own"], cas["other"]}, sign(t, "m1", cas["own"], 300*day))
 			revoked, err := ReadRevoked("", set, hclog.NewNullLogger())
 			if err := errors.Join(err, revoked.Check("", peer), revoked.Check("m2", peer)); err != nil {
 				t.Fatal(err)
@@ -127,7 +138,10 @@ func TestPeerLosesTrustWithItsChain(t *testing.T) {
 			for _, name := range x.roots {
 				roots = append(roots, cas[name])
 			}
-			writeCertificates(t, caFile, roots...)
+			writeCertificates(t, files.CA, roots...)
+			if x.renewedBy != "" {
+				writeChain(t, files, sign(t, "m1", cas[x.renewedBy], 300*day))
+			}
 			time.Sleep(x.after)
 			set.reloadRoots()
 			for member, want := range map[string]bool{"": x.keepsCaller, "m2": x.keepsMember} {

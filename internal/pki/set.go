@@ -133,8 +133,9 @@ func (c *Set) checkPeer(chain []*x509.Certificate, isMember bool) error {
 		return err
 	}
 	// If this member's own certificate fails too, its CA file or its clock is probably wrong. No new
-	// connection can be made then, so closing those between members would stop the cluster.
-	own, _ := parseChain(c.cert.last.Load())
+	// connection can be made then, so closing those between members would stop the cluster. Its
+	// files count, because no handshake may have read them since they were renewed.
+	own, _ := parseChain(c.Certificate())
 	if _, rejected := c.verify(own); rejected != nil {
 		return nil
 	}
