@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 
 	"chainmail/internal/actors/schema"
 )
@@ -49,10 +50,12 @@ func requestFor[In, Out any](r *http.Request, target Route[In, Out], values ...s
 	pattern := target.method + " " + target.path
 	r = r.Clone(r.Context())
 	r.Method = target.method
-	r.URL = &url.URL{RawPath: target.At(values...).path}
-	r.URL.Path, _ = url.PathUnescape(r.URL.RawPath) // cannot fail, because At has escaped the values
+	// Route.At would put some keys into the query, but Options.Allow sees each one in the path.
+	r.URL = &url.URL{RawPath: target.path}
 	for i, match := range pathParameter.FindAllStringSubmatch(target.path, -1) {
+		r.URL.RawPath = strings.Replace(r.URL.RawPath, match[0], escapeSegment(values[i]), 1)
 		r.SetPathValue(match[1], values[i])
 	}
+	r.URL.Path, _ = url.PathUnescape(r.URL.RawPath) // cannot fail, because the values are escaped
 	return r, routes[slices.IndexFunc(routes, func(to route) bool { return to.pattern == pattern })]
 }

@@ -46,7 +46,7 @@ func TestAllowedAgreesWithTheChecks(t *testing.T) {
 		"ask another":  {readAndAsk("kv", "*"), "look"},
 		"by key":       {writeIf(func(r *http.Request) bool { return r.PathValue("key") == "a//b" }), "look pay"},
 		"by other key": {writeIf(func(r *http.Request) bool { return r.PathValue("key") == "a/b" }), "look"},
-		"by path":      {writeIf(func(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, "/pay") }), "look pay"},
+		"by path":      {writeIf(func(r *http.Request) bool { return r.URL.Path == "/v1/actors/order/a//b/pay" }), "look pay"},
 		"by verb":      {writeIf(func(r *http.Request) bool { return r.Method == http.MethodGet }), "look"},
 	} {
 		g := &gate{t: t, s: NewServer(n, c.opt)}
