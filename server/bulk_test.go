@@ -37,7 +37,7 @@ func (m *overloadedMembers) RoundTrip(r *http.Request) (*http.Response, error) {
 	m.refused.Add(1)
 	out := httptest.NewRecorder()
 	out.WriteHeader(http.StatusTooManyRequests)
-	json.NewEncoder(out).Encode(api.Problem{Code: "overloaded", Detail: "too many large requests"})
+	json.NewEncoder(out).Encode(api.Problem{Type: "urn:chainmail:problem:overloaded", Code: "overloaded", Detail: "too many large requests"})
 	return out.Result(), nil
 }
 

@@ -113,6 +113,7 @@ func (m guardedMember) RoundTrip(r *http.Request) (*http.Response, error) {
 			return m.onlyMember.RoundTrip(r)
 		}
 	}
+	p.Type = "urn:chainmail:problem:" + p.Code
 	w := httptest.NewRecorder()
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(p.Status)

@@ -39,13 +39,10 @@ func isGatewayFailure(status int) bool {
 }
 
 // decodeProblem returns the Problem in body, or nil if there is none. Some gateways also send JSON with
-// a field "code".
+// a field "code", even "unavailable", which from them does not mean that a write has not run.
 func decodeProblem(body []byte) *Problem {
 	p := &Problem{}
-	if json.Unmarshal(body, p) != nil {
-		return nil
-	}
-	if _, isKnown := codes[p.Code]; !isKnown && p.Type != problem(p.Code, "").Type {
+	if json.Unmarshal(body, p) != nil || p.Type != problem(p.Code, "").Type {
 		return nil
 	}
 	return p

@@ -170,7 +170,7 @@ func TestGatewayFailures(t *testing.T) {
 			return err
 		}, false, rpc.ErrUnknownOutcome},
 	} {
-		for status, body := range map[int]string{502: "<html>try HTTPS</html>", 503: "", 504: `{"code":"GatewayTimeout"}`} {
+		for status, body := range map[int]string{502: "<html>try HTTPS</html>", 503: "", 504: `{"code":"unavailable"}`} {
 			t.Run(fmt.Sprint(x.name, "/", status), func(t *testing.T) {
 				testenv.VirtualTime(t, func(t *testing.T) {
 					failures := 1
