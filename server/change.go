@@ -228,10 +228,7 @@ func isSubmitted(ctx context.Context, cl *api.Client, key string) bool {
 	if key == "" {
 		return false
 	}
-	if _, err := api.GetCurrentStatus.Call(ctx, cl, nil); err != nil { // makes the member catch up with the leader
-		return false
-	}
-	p, err := api.GetPlacement.Call(ctx, cl, nil)
+	p, err := api.GetCurrentPlacement.Call(ctx, cl, nil)
 	same := func(ch membership.Change) bool { return ch.Key == key }
 	return err == nil && slices.ContainsFunc(p.Changes(), same)
 }
