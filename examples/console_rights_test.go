@@ -42,15 +42,20 @@ func (b *browser) offersMethods(key, want string) {
 	b.shows("call", "Call a method "+want+" Call")
 }
 
+// The console is behind a proxy that replaces Host, and has a name for which browsers send no Sec-Fetch-Site.
 func TestConsoleOffersWhatATokenMayAsk(t *testing.T) {
 	n := startShop(t)
-	support := api.HashToken("support")
+	support := api.HashToken("support-staff")
 	h := api.NewServer(n, api.Options{Grants: api.Grants{
 		{Token: support, Right: api.Read}, {Token: support, Permission: api.Permission{Type: "order", Method: "*"}},
 		{Token: api.HashToken("clerk"), Right: api.Read},
 		{Token: api.HashToken("clerk"), Permission: api.Permission{Type: "order", Method: "signal:approved"}},
 	}})
-	s := httptest.NewServer(h)
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Host = "localhost"
+		r.Header.Del("Sec-Fetch-Site")
+		h.ServeHTTP(w, r)
+	}))
 	t.Cleanup(s.Close)
 	t.Cleanup(h.Close)
 	b := openPage(t, s.URL+"/ui/#/workflows/order/o1")
@@ -61,7 +66,7 @@ func TestConsoleOffersWhatATokenMayAsk(t *testing.T) {
 	}
 	b.login("clerk")
 	b.offers("Send approved")
-	b.login("support")
+	b.login("support-staff")
 	b.helpsRun()
 	b.offersMethods("ada", "get")
 }

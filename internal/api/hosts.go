@@ -20,13 +20,22 @@ func (a *authorizer) checkHostAndOrigin(r *http.Request) error {
 		return problem("wrong-host", "member %s does not answer to the name %q; "+
 			"if it is this member's, add it to acl.hosts in its configuration, or to httpapi.Options.Hosts", a.node.ID(), r.Host)
 	}
-	for _, o := range r.Header.Values("Origin") {
-		if !slices.Contains(a.opt.Origins, strings.ToLower(o)) && !isSameOrigin(r, o) {
+	for _, o := range originsOf(r) {
+		if !slices.Contains(a.opt.Origins, strings.ToLower(o)) && !isSameOrigin(r, o) && !a.knowsToken(r) {
 			return problem("wrong-origin", "member %s does not answer to web pages of %q; "+
 				"to allow them, add it to acl.origins in the member's configuration, or to httpapi.Options.Origins", a.node.ID(), o)
 		}
 	}
 	return nil
+}
+
+// originsOf returns the Origin headers of r, but none if it is for a file of the console. Browsers send one
+// for its scripts, and cannot add a token. Without CORS headers, no other page can read the answer.
+func originsOf(r *http.Request) []string {
+	if r.Method == http.MethodGet && strings.HasPrefix(r.URL.EscapedPath(), "/ui/") {
+		return nil
+	}
+	return r.Header.Values("Origin")
 }
 
 // isSameOrigin reports whether r is a same-origin request, like those of the console. Host has
@@ -40,15 +49,34 @@ func isSameOrigin(r *http.Request, origin string) bool {
 	return strings.EqualFold(origin, scheme+r.Host) || r.Header.Get("Sec-Fetch-Site") == "same-origin"
 }
 
+// tokenEndHeader is not part of the public API. In it, the console repeats the last tokenEndBytes of its token.
+const (
+	tokenEndHeader = "Chainmail-Token-End"
+	tokenEndBytes  = 8
+)
+
+// knowsToken reports whether the page that has sent r knows a valid token. Such a page needs no help from
+// an operator's browser. It lets the console work over plain HTTP, where browsers send no Sec-Fetch-Site,
+// behind a proxy that replaces Host. A valid Authorization header alone would not do, because a proxy may
+// add one to the requests of any page.
+func (a *authorizer) knowsToken(r *http.Request) bool {
+	token, end := a.credentials(r).Token, r.Header.Get(tokenEndHeader)
+	if len(end) != tokenEndBytes || !strings.HasSuffix(token, end) {
+		return false
+	}
+	has, may := a.grants.Load().of(Caller{Token: token})
+	return has > Open || may != nil
+}
+
 // handleCORS sets the CORS response headers for a request whose origin has been accepted. If r is a
 // preflight (OPTIONS) request, it also sends the response and returns true.
 func handleCORS(w http.ResponseWriter, r *http.Request) (preflight bool) {
-	origin := r.Header.Get("Origin")
-	if origin == "" {
+	origins := originsOf(r)
+	if len(origins) == 0 {
 		return false
 	}
 	h := w.Header()
-	h.Set("Access-Control-Allow-Origin", origin)
+	h.Set("Access-Control-Allow-Origin", origins[0])
 	h.Add("Vary", "Origin")
 	h.Set("Access-Control-Expose-Headers", indexHeader)
 	if r.Method != http.MethodOptions {

@@ -56,6 +56,9 @@ func TestOnlyOwnNamesAreAnswered(t *testing.T) {
 	}
 	for _, r := range routes {
 		for code, host := range map[string]string{"wrong-host": "evil.example", "wrong-origin": "localhost"} {
+			if r.pattern == "GET /ui/" && code == "wrong-origin" {
+				continue // see TestPageThatKnowsATokenIsAnswered
+			}
 			if got := askAs(s, r.pattern, host, "https://evil.example"); got != code {
 				t.Errorf("%s: %q, want %q", r.pattern, got, code)
 			}
@@ -94,6 +97,38 @@ func TestListedPagesReadAnswers(t *testing.T) {
 			allowed != "" && !strings.Contains(allowed, "Last-Event-ID") {
 			t.Errorf("%s of a page of %q may send the headers %q", x.verb, x.origin, allowed)
 		}
+	}
+}
+
+// Behind a proxy that replaces Host, a page has to show that it knows a valid token.
+func TestPageThatKnowsATokenIsAnswered(t *testing.T) {
+	n := devNode(t)
+	withTokens := NewServer(n, Options{Grants: Grants{{Token: HashToken(operateToken), Right: Operate}}})
+	for name, x := range map[string]struct {
+		s    *Server
+		end  string
+		want int
+	}{
+		"the console":           {withTokens, "-operate", http.StatusOK},
+		"a proxy adds a token":  {withTokens, "", http.StatusForbidden},
+		"and the page guesses":  {withTokens, "12345678", http.StatusForbidden},
+		"or guesses one letter": {withTokens, "e", http.StatusForbidden},
+		"there are no tokens":   {NewServer(n, Options{}), "-operate", http.StatusForbidden},
+	} {
+		r := httptest.NewRequest(http.MethodPost, "http://localhost/v1/actors/counter/k/add", strings.NewReader(`{"delta":1}`))
+		r.Header.Set("Origin", "http://balancer.example")
+		r.Header.Set("Authorization", "Bearer "+operateToken)
+		r.Header.Set(tokenEndHeader, x.end)
+		w := httptest.NewRecorder()
+		if x.s.ServeHTTP(w, r); w.Code != x.want {
+			t.Errorf("%s: got %d %s, want %d", name, w.Code, w.Body, x.want)
+		}
+	}
+
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "http://localhost/ui/console.js", nil)
+	r.Header.Set("Origin", "http://balancer.example")
+	if withTokens.ServeHTTP(w, r); w.Code != http.StatusOK || w.Header().Get("Access-Control-Allow-Origin") != "" {
+		t.Errorf("a script of the console: got %d, %v, want 200 without CORS", w.Code, w.Header())
 	}
 }
 

@@ -37,7 +37,8 @@ const asHeader = text => String.fromCharCode(...new TextEncoder().encode(text.re
  * @returns {Promise<T>}
  */
 async function request(path, read, options = {}) {
-  const headers = { ...options.headers, ...getToken() && { Authorization: "Bearer " + asHeader(getToken()) } };
+  const token = asHeader(getToken()); // for the second header, see knowsToken in hosts.go
+  const headers = { ...options.headers, ...token && { Authorization: "Bearer " + token, "Chainmail-Token-End": token.slice(-8) } };
   try {
     const response = await fetch("../v1/" + path, { ...options, headers, signal: AbortSignal.timeout(timeoutMs) });
     if (response.ok) return await read(response);
