@@ -156,6 +156,7 @@ type proxy struct {
 	console string        // the URL of the console behind it
 	lose    atomic.Int32  // if set, the status that replaces the answers to writes; -1 cuts them off
 	isDown  atomic.Bool   // it reaches no member
+	isOld   atomic.Bool   // writes reach a member whose program lacks the method
 	resume  chan struct{} // a write to the key slow waits until it is closed
 }
 
@@ -174,6 +175,9 @@ func newProxy(t *testing.T, console string) *proxy {
 			case <-p.resume:
 			case <-t.Context().Done():
 			}
+		}
+		if r.Method == http.MethodPost && p.isOld.Load() {
+			r.URL.Path += "-unknown"
 		}
 		status := int(p.lose.Load())
 		switch {
@@ -223,6 +227,11 @@ func TestConsoleRepeatsSafely(t *testing.T) {
 	b.shows("receipt", "It may have taken effect")
 	b.readable("unknown-receipt")
 	p.lose.Store(0)
+	p.isOld.Store(true)
+	b.choose(sendAgain)
+	b.shows("receipt", "has no method")
+	b.shows("receipt", "It may have taken effect")
+	p.isOld.Store(false)
 	b.await(`[sessionStorage.setItem("chainmail-token", "expired")]`)
 	b.choose(sendAgain)
 	b.shows("receipt", "does not allow this")

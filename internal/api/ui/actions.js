@@ -33,6 +33,8 @@ import { Dialog, html, Problem, Time, useState } from "./components.js";
 
 const unsettledItem = `chainmail-unsettled ${location.pathname}`; // a proxy may serve several clusters
 const keyRetentionMs = 24 * 3600e3; // how long an actor remembers an idempotency key, by default
+// During a rollout, one member may refuse with these what another has accepted.
+const versionCodes = ["unknown-path", "bad-request", "rejected"];
 
 /** @type {(request: Request) => string} */
 const identityOf = ({ path, body = "" }) => `${path} ${body.trim()}`;
@@ -111,7 +113,7 @@ async function send(action) {
     receipt = { state: "done", answer: await postOnce(action) };
   } catch (error) {
     // A repeat that is turned away before it reaches the key tells nothing about the first attempt.
-    const isTurnedAway = !error.code || error.isTransient || error.status === 401 || error.status === 403;
+    const isTurnedAway = !error.code || error.isTransient || [401, 403].includes(error.status) || versionCodes.includes(error.code);
     const isUnknown = unsettled.has(id) && (error.isUnknown || isRepeat && isTurnedAway);
     receipt = { state: isUnknown ? "unknown" : "refused", error };
   }
