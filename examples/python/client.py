@@ -8,6 +8,7 @@ import datetime
 import http.client
 import json
 import os
+import re
 import ssl
 import time
 import urllib.error
@@ -101,7 +102,7 @@ class Cluster:
                     for line in feed:
                         if line.startswith(b"data: ") and line.endswith(b"\n"):
                             event = json.loads(line[len("data: "):])
-                            at = datetime.datetime.fromisoformat(event["at"])
+                            at = _parse_time(event["at"])
                             if not resumed or at > resumed:
                                 latest = max(at, latest or at)
                                 yield event
@@ -113,6 +114,12 @@ class Cluster:
             time.sleep(0.05)
 
 
+def _parse_time(text):
+    """Returns a time of the API as a value that can be compared. A datetime alone would drop the nanoseconds."""
+    seconds, fraction, zone = re.fullmatch(r"(.{19})(\.\d+)?(.+)", text).groups("0")
+    return datetime.datetime.strptime(seconds + zone.replace("Z", "+0000").replace(":", ""), "%Y-%m-%dT%H:%M:%S%z"), float(fraction)
+
+
 def from_environment():
     """Returns the cluster that the command `cluster` would ask, with the same variables."""
     env, tls = os.environ.get, None
@@ -120,7 +127,11 @@ def from_environment():
         tls = ssl.create_default_context(cafile=env("CLUSTER_CA_FILE"))
         if env("CLUSTER_CERT_FILE"):
             tls.load_cert_chain(env("CLUSTER_CERT_FILE"), env("CLUSTER_KEY_FILE"))
-    return Cluster(env("CLUSTER_HTTP_ADDR", "127.0.0.1:8620").split(","), env("CLUSTER_TOKEN", ""), tls)
+    token = env("CLUSTER_TOKEN", "")
+    if env("CLUSTER_TOKEN_FILE"):
+        with open(env("CLUSTER_TOKEN_FILE")) as file:
+            token = file.read().strip()
+    return Cluster(env("CLUSTER_HTTP_ADDR", "127.0.0.1:8620").split(","), token, tls)
 
 
 if __name__ == "__main__":
