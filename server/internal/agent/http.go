@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"runtime/debug"
 	"strings"
 	"time"
 
@@ -67,7 +68,10 @@ func (a *agent) newHTTPServer(running context.Context, l net.Listener, h http.Ha
 func (a *agent) serve(s *httpServer, isLeaving func() bool) {
 	s.isLeaving = isLeaving
 	h, connState, connContext := s.Handler, s.ConnState, s.ConnContext
-	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.handle(h, w, r) })
+	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer a.logPanic()
+		s.handle(h, w, r)
+	})
 	s.ConnState = func(conn net.Conn, state http.ConnState) {
 		trackState(conn, state)
 		if connState != nil {
@@ -85,6 +89,19 @@ func (a *agent) serve(s *httpServer, isLeaving func() bool) {
 			a.log.Error("http server ended", "error", err)
 		}
 	})
+}
+
+// logPanic, when deferred, logs the panic of a handler and lets it go on. net/http reports it only to
+// ErrorLog, which is at the level debug because any stranger can fill it.
+func (a *agent) logPanic() {
+	p := recover()
+	if p == nil {
+		return
+	}
+	if err, _ := p.(error); !errors.Is(err, http.ErrAbortHandler) {
+		a.log.Error("http handler has panicked", "error", p, "stack", string(debug.Stack()))
+	}
+	panic(p)
 }
 
 func (s *httpServer) handle(h http.Handler, w http.ResponseWriter, r *http.Request) {

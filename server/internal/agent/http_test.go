@@ -32,7 +32,7 @@ func limitedServer(t *testing.T, h http.Handler, connections int, wrap func(net.
 }
 
 // serveOn serves h over HTTP/1 and HTTP/2. Its headers have the memory of four long ones.
-func serveOn(t *testing.T, l net.Listener, h http.Handler, connections int) {
+func serveOn(t *testing.T, l net.Listener, h http.Handler, connections int) *agent {
 	a := &agent{log: hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard})}
 	a.budget = new(budget.Budget)
 	a.budget.HTTPHeaders.SetLimit(4 * maxHeaderBytes * headerBlowUp)
@@ -42,6 +42,26 @@ func serveOn(t *testing.T, l net.Listener, h http.Handler, connections int) {
 	s.Protocols.SetUnencryptedHTTP2(true)
 	a.serve(s, func() bool { return false })
 	t.Cleanup(func() { s.Close(); a.serving.Wait() })
+	return a
+}
+
+func TestPanicOfHandlerIsLogged(t *testing.T) {
+	for value, isLogged := range map[any]bool{"no such price": true, http.ErrAbortHandler: false} {
+		testenv.VirtualTime(t, func(t *testing.T) {
+			l := pipeListener{conns: make(chan net.Conn)}
+			l.ctx, l.close = context.WithCancel(t.Context())
+			a := serveOn(t, l, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(value) }), 8)
+			var log strings.Builder
+			a.log.RegisterSink(hclog.NewSinkAdapter(&hclog.LoggerOptions{Output: &log, Level: hclog.Error}))
+			if resp, err := l.client(false).Get("http://localhost/"); err == nil {
+				resp.Body.Close()
+				t.Errorf("%v: got %s, want an aborted response", value, resp.Status)
+			}
+			if got := log.String(); strings.Contains(got, fmt.Sprint(value)) != isLogged || strings.Contains(got, t.Name()) != isLogged {
+				t.Errorf("%v: got the log %q, want the value and the stack: %t", value, got, isLogged)
+			}
+		})
+	}
 }
 
 func TestLongHeadersAreRefused(t *testing.T) {
