@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -137,32 +136,9 @@ func newGroup(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 // client returns a client of the members' HTTP API, configured from the address, token and TLS
 // flags.
 func (c *cli) client() (*api.Client, error) {
-	switch {
-	case c.cert != "" && c.keyFile == "":
-		return nil, usage("--cert-file needs --key-file, too (or CLUSTER_KEY_FILE)")
-	case c.keyFile != "" && c.cert == "":
-		return nil, usage("--key-file needs --cert-file, too (or CLUSTER_CERT_FILE)")
-	case c.cert != "" && c.ca == "":
-		return nil, usage("--cert-file needs --ca-file, too (or CLUSTER_CA_FILE)")
-	}
-	var tlsConfig *tls.Config
-	if c.ca != "" {
-		pem, err := os.ReadFile(c.ca)
-		if err != nil {
-			return nil, usage("--ca-file: %v", err)
-		}
-		pool := x509.NewCertPool()
-		if !pool.AppendCertsFromPEM(pem) {
-			return nil, usage("--ca-file %s contains no certificate", c.ca)
-		}
-		tlsConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS13}
-		if c.cert != "" {
-			pair, err := tls.LoadX509KeyPair(c.cert, c.keyFile)
-			if err != nil {
-				return nil, usage("--cert-file: %v", err)
-			}
-			tlsConfig.Certificates = []tls.Certificate{pair}
-		}
+	tlsConfig, err := c.readTLS()
+	if err != nil {
+		return nil, err
 	}
 	if len(c.addrs) == 0 {
 		return nil, usage("--http-addr is empty; name the HTTP API of a member as HOST:PORT")
@@ -178,7 +154,11 @@ func (c *cli) client() (*api.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	cl := api.NewClient(addrs, token, c.network.newTransport(tlsConfig))
+	transport := c.network.newTransport(tlsConfig)
+	if tlsConfig != nil {
+		c.rereadTLS(transport)
+	}
+	cl := api.NewClient(addrs, token, transport)
 	cl.FailFast = true
 	return cl, nil
 }

@@ -28,7 +28,7 @@
 // This package is the command line. The running member is in server/internal/agent, and its
 // settings are in server/internal/config. All commands share these files:
 //
-//	main.go, cli.go                Program and exit codes; global flags, the API client and prompts
+//	main.go, cli.go, clitls.go     Program and exit codes; global flags, the API client and prompts
 //	help.go, examples.go, text.go  the help; tables that are safe to print
 //
 // Each other file has the commands of one noun:
