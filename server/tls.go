@@ -132,6 +132,9 @@ func tlsCertCmd(c *cli) *cobra.Command {
 		if (file != "" || len(join) > 0) && r.Role != transport.RoleMember {
 			return usage("--config and --join are for members, and the role is %s", r.Role)
 		}
+		if len(r.Hosts) > 0 && r.Role != transport.RoleMember {
+			return usage("--host is for members: a certificate with the role %s identifies a caller, and names no host", r.Role)
+		}
 		if file != "" {
 			if _, err := os.Lstat(file); !errors.Is(err, os.ErrNotExist) { // fail before the certificate is created
 				return fail(exitFailed, "", "%s exists and will not be overwritten", file)

@@ -247,4 +247,7 @@ func TestHostOfCertificate(t *testing.T) {
 			t.Errorf("%s: code %d, not %d: %s", x.host, code, x.code, msgs.String())
 		}
 	}
+	if code, out := ask(t, "tls", "cert", "proxy", "--role", "metrics", "--host", "host1"); code != exitUsage {
+		t.Errorf("a caller's certificate would lack the host: code %d, %s", code, out)
+	}
 }

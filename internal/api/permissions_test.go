@@ -176,11 +176,21 @@ func TestFeedsEndWithTheRight(t *testing.T) {
 		t.Fatalf("%v, %v", feed, err)
 	}
 	defer feed.Body.Close()
+	watching := request(readToken)
+	watching.URL.Path = watchKey.At("kv", "k").Path()
+	watch, err := http.DefaultClient.Do(watching)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer watch.Body.Close()
 	other, done := g.s.auth.withReauthorization(request(operateToken), route{right: Read})
 	defer done()
 	g.s.SetGrants(Grants{{Token: HashToken(operateToken), Right: Operate}})
 	if _, err := io.Copy(io.Discard, feed.Body); err != nil { // waits for the end
 		t.Error(err)
+	}
+	if text, err := io.ReadAll(watch.Body); err != nil || !strings.Contains(string(text), "the token is not valid") {
+		t.Errorf("got %q, %v, want a last event that says why the watch ends", text, err)
 	}
 	if err := other.Context().Err(); err != nil {
 		t.Errorf("a request has ended whose caller kept the right: %v", err)

@@ -85,7 +85,8 @@ var codes = map[string]codeInfo{
 		"add --token, or --cert-file and --key-file with a certificate of this cluster"},
 	"forbidden": {http.StatusForbidden, "Caller lacks the right", "use a token that allows it, or the certificate of an admin"},
 	"needs-tls": {http.StatusBadRequest, "API uses TLS",
-		"add --ca-file, --cert-file and --key-file, or set CLUSTER_CA_FILE, CLUSTER_CERT_FILE and CLUSTER_KEY_FILE"},
+		"add --ca-file, --cert-file and --key-file, or set CLUSTER_CA_FILE, CLUSTER_CERT_FILE and CLUSTER_KEY_FILE; " +
+			"if your system trusts the CA, begin --http-addr with https://"},
 	"wrong-host": {http.StatusForbidden, "Unknown host name",
 		"ask the member by its address, or add the name to acl.hosts in its configuration"},
 	"wrong-origin": {http.StatusForbidden, "Web page is not allowed",

@@ -86,8 +86,10 @@ func (a *authorizer) authorize(r *http.Request, to route) error {
 	case caller.Token != "":
 		return problem("unauthorized", "%s: the token is not valid", requestLine(r))
 	case caller.Certificate != "":
-		return problem("unauthorized", "%s needs a token, or a line for certificate:%s in the token file",
+		p := problem("unauthorized", "%s needs a token, or a line for certificate:%s in the token file",
 			requestLine(r), caller.Certificate)
+		p.Hint = "add --token or set CLUSTER_TOKEN; with a token file, the role of a certificate grants nothing"
+		return p
 	}
 	return problem("unauthorized", "%s needs a token", requestLine(r))
 }
@@ -178,18 +180,31 @@ func (a *authorizer) withReauthorization(r *http.Request, to route) (_ *http.Req
 	if len(*a.grants.Load()) == 0 && !certificate {
 		return r, func() {}
 	}
-	ctx, end := context.WithCancel(r.Context())
+	ctx, end := context.WithCancelCause(r.Context())
 	r = r.WithContext(ctx)
 	reauthorize := func() {
-		if a.authorize(r, to) != nil {
-			end()
+		switch err := a.authorize(r, to); {
+		case err == nil:
+		case to.media == "text/event-stream":
+			end(lostRight(err))
+		default: // a cause could hide that the outcome of a write is unknown
+			end(nil)
 		}
 	}
 	a.running.Store(r, reauthorize)
 	if certificate {
 		go every(ctx, certificateCheckInterval, reauthorize)
 	}
-	return r, func() { a.running.Delete(r); end() }
+	return r, func() { a.running.Delete(r); end(nil) }
+}
+
+// lostRight returns the last event of a stream whose caller now fails authorization with err. Its
+// code makes clients reconnect, which succeeds if their certificate was renewed.
+func lostRight(err error) *Problem {
+	p := problem("closed", "%v", err)
+	p.Title = "Caller has lost its right"
+	p.Hint = "connect again, with a current token or certificate"
+	return p
 }
 
 // every calls f repeatedly, with a pause of period before each call, until ctx ends.
