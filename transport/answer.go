@@ -61,6 +61,8 @@ type controlServer struct {
 	code       func(error) uint16 // maps an error to its wire code
 	ackAt      time.Time          // when ackingClientConn sends a pong; zero between large requests
 	arriving   atomic.Int64       // what the large request that is being read adds to bytes; changed with mu held
+	stepBegan  atomic.Int64       // when that request last completed readStep bytes, as Unix time in nanoseconds
+	stepBytes  int                // what has arrived since; used only by the reader
 	// writeLock is a channel of capacity 1. It is not a sync.Mutex because a write may
 	// block, and time does not advance in a synctest bubble while a goroutine waits for a mutex.
 	writeLock  chan struct{}
@@ -275,7 +277,7 @@ func (s *controlServer) serveRequest(ctx context.Context, f frame) error {
 	if !r.watch { // idle watches must not crowd out calls
 		r.size += requestOverhead
 	}
-	switch err := s.addRunning(r); {
+	switch err := s.t.evictingUploads(func() error { return s.addRunning(r) }); {
 	case errors.Is(err, ErrBusy):
 		return s.refuse(f, err)
 	case err != nil:

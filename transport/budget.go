@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"sync/atomic"
@@ -40,44 +41,94 @@ func (s *controlServer) admitLarge(f frame) (release func(), err error) {
 	if err := s.growLarge(f, len(f.payload)); err != nil {
 		return nil, err
 	}
+	s.beginStep()
+	s.t.uploads.Store(s, nil)
 	stop := s.closeIfStalled(&s.t.cfg.Budget.ClientRequests, func() int { return int(s.arriving.Load()) })
 	return func() {
 		stop()
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.bytes.Release(int(s.arriving.Swap(0)))
+		s.t.uploads.Delete(s)
+		s.releaseLarge()
 	}, nil
+}
+
+func (s *controlServer) releaseLarge() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.bytes.Release(int(s.arriving.Swap(0)))
 }
 
 // growLarge replaces the charge of the large request that is being read. Its announced size does not
 // count, or a client could fill the budget without sending anything.
 func (s *controlServer) growLarge(f frame, size int) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.bytes.Release(int(s.arriving.Swap(0)))
+	s.releaseLarge()
 	size += requestOverhead
-	if err := s.chargeRequest(f.correlation, size); err != nil {
+	return s.t.evictingUploads(func() error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if err := s.chargeRequest(f.correlation, size); err != nil {
+			return err
+		}
+		s.arriving.Store(int64(size))
+		return nil
+	})
+}
+
+// stepTimeout is how long a large request may take for readStep bytes while another one needs its memory.
+// It outlasts a retransmission of TCP.
+const stepTimeout = 500 * time.Millisecond
+
+func (s *controlServer) beginStep() {
+	s.stepBytes = 0
+	s.stepBegan.Store(time.Now().UnixNano())
+}
+
+// evictingUploads calls charge. If the budget of all clients is short, it disconnects those that have stalled
+// in a large request, and calls charge again.
+func (t *Transport) evictingUploads(charge func() error) error {
+	err := charge()
+	if shared := &t.cfg.Budget.ClientRequests; !errors.Is(err, ErrBusy) || shared.Used() < shared.Limit()/2 {
 		return err
 	}
-	s.arriving.Store(int64(size))
-	return nil
+	hasEvicted := false
+	for key := range t.uploads.Range {
+		s := key.(*controlServer)
+		if s.arriving.Load() > 0 && time.Since(time.Unix(0, s.stepBegan.Load())) >= stepTimeout {
+			s.raw.Close()
+			s.releaseLarge() // its reader would do that too late for charge
+			hasEvicted = true
+		}
+	}
+	if hasEvicted {
+		return charge()
+	}
+	return err
 }
 
 // ackingClientConn sends a pong in each clientPingInterval while a large request arrives. On a slow
 // link, the client's pings wait behind that. It would take this member for hung, and send it to another.
+// It also records the progress of that request.
 type ackingClientConn struct {
 	net.Conn
 	s *controlServer
 }
 
 func (c ackingClientConn) Read(b []byte) (int, error) {
-	if s := c.s; !s.ackAt.IsZero() && time.Now().After(s.ackAt) {
+	s := c.s
+	if s.ackAt.IsZero() {
+		return c.Conn.Read(b)
+	}
+	if time.Now().After(s.ackAt) {
 		s.ackAt = time.Now().Add(clientPingInterval)
 		if err := s.write(frame{typ: pong}); err != nil {
 			return 0, err
 		}
 	}
-	return c.Conn.Read(b)
+	n, err := c.Conn.Read(b)
+	s.stepBytes += n
+	if s.stepBytes >= readStep {
+		s.beginStep()
+	}
+	return n, err
 }
 
 // reserve charges a large answer to the connection's byte budget until it is sent, and fails if

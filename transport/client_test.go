@@ -558,7 +558,7 @@ func TestUnfinishedRequestsAreLimited(t *testing.T) {
 }
 
 // A client that stalls in a request of the size of the whole budget keeps nobody out: not at all if it has
-// only announced that size, and until the next check if it has sent it.
+// only announced that size, and only for stepTimeout if it has sent it.
 func TestStalledRequestKeepsNobodyOut(t *testing.T) {
 	const size = 1 << 20
 	testenv.VirtualTime(t, func(t *testing.T) {
@@ -582,14 +582,15 @@ func TestStalledRequestKeepsNobodyOut(t *testing.T) {
 		if err := ask(); err != nil {
 			t.Errorf("beside an announced request: %v", err)
 		}
-		conn.Write(whole[2*readStep : len(whole)-1])
-		time.Sleep(3*stallTimeout + time.Millisecond)
+		time.Sleep(stallTimeout + time.Millisecond)
+		conn.Write(whole[2*readStep : len(whole)-2])
 		if err := ask(); !errors.Is(err, &RemoteError{Code: ClientBusy}) {
-			t.Errorf("beside a request that has filled the budget: got %v, want ClientBusy", err)
+			t.Errorf("beside a request that is filling the budget: got %v, want ClientBusy", err)
 		}
-		time.Sleep(stallTimeout)
+		time.Sleep(stepTimeout)
+		conn.Write(whole[len(whole)-2 : len(whole)-1])
 		if err := ask(); err != nil {
-			t.Errorf("after the next check: %v", err)
+			t.Errorf("beside a request that trickles: %v", err)
 		}
 	})
 }

@@ -223,6 +223,7 @@ type Transport struct {
 	refused   atomic.Pointer[error] // see Refused
 
 	conns     connTable
+	uploads   sync.Map // its keys are the *controlServer that are reading a client's large request
 	closeOnce sync.Once
 
 	mu         sync.Mutex
