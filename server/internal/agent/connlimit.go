@@ -32,7 +32,7 @@ const (
 	// connNew is the state of a connection from its start, and from each request's header, until hold
 	// succeeds. So it covers handshakes, unfinished headers, strangers and health checks.
 	connNew connState = iota
-	// In these three states, a request is held. It is evicted only while its caller stalls.
+	// In these three states, a request is held. See connLimiter for when it is evicted.
 	connReading   // GET or HEAD, which may be a long poll
 	connWriting   // another method
 	connStreaming // a response without an end, or a hijacked connection
@@ -82,7 +82,8 @@ func (s *slot) hasStalled(now time.Time) bool {
 //   - otherwise an idle one. There is one, because held connections do not fill the reserve.
 //
 // If too many requests are held, a further one evicts one whose caller has stalled, or else is refused.
-// The victim is always the oldest of the address that has the most.
+// A stream may also evict one of an address that exceeds its share. The victim is always the oldest of the
+// address that has the most.
 type connLimiter struct {
 	log     hclog.Logger
 	headers *budget.Arrivals // for unfinished headers
@@ -172,6 +173,11 @@ func (l *connLimiter) hold(s *slot, state connState) bool {
 			sharesLimit := other.state.isHeld() && (other.state == connStreaming) == (state == connStreaming)
 			return sharesLimit && other.hasStalled(now) && (!isAddressFull || other.from == s.from)
 		})
+		if victim == nil && state == connStreaming {
+			victim = l.takeVictim(func(other *slot) bool {
+				return other.state == connStreaming && other.from != s.from && l.exceedsStreamShare(other)
+			})
+		}
 		if victim == nil {
 			break
 		}
@@ -184,7 +190,7 @@ func (l *connLimiter) hold(s *slot, state connState) bool {
 	}
 	l.mu.Unlock()
 	for _, victim := range evicted {
-		l.evict(victim, "too many http requests are in progress, so a stalled one is closed")
+		l.evict(victim, "too many http requests are in progress, so one is closed")
 	}
 	if !isHeld {
 		l.countRefusal("too many http requests are in progress", s)
@@ -204,24 +210,24 @@ func (l *connLimiter) share(conn *slot, state connState) {
 // isFull reports whether all addresses together, and that of s, have reached their limits for a held
 // state. The caller holds mu.
 func (l *connLimiter) isFull(s *slot, state connState) (inTotal, forAddress bool) {
+	if state == connStreaming {
+		return l.total[connStreaming] >= max(l.limits.streams, 1), false
+	}
 	reaches := func(c *connCounts, limit int) bool {
 		limit = max(limit, 1)
-		switch state {
-		case connStreaming:
-			return c[connStreaming] >= limit
-		case connReading: // long polls must not lock out writers
-			if c[connReading] >= limit-limit/(reserveDivisor-1) {
-				return true
-			}
+		// Long polls must not lock out writers.
+		if state == connReading && c[connReading] >= limit-limit/(reserveDivisor-1) {
+			return true
 		}
 		return c[connReading]+c[connWriting] >= limit
 	}
-	limit, addressLimit := l.capacity()-l.reserve(), l.capacity()/perAddressDivisor
-	if state == connStreaming {
-		limit = l.limits.streams
-		addressLimit = limit * 2 / 3 // half of the total, unless memory is short
-	}
-	return reaches(&l.total, limit), s.from.IsValid() && reaches(s.counts, addressLimit)
+	return reaches(&l.total, l.capacity()-l.reserve()), s.from.IsValid() && reaches(s.counts, l.capacity()/perAddressDivisor)
+}
+
+// exceedsStreamShare reports whether the remote address of s has more than two thirds of the streams. It may
+// have all, because it may be a proxy, but only until other addresses need them. The caller holds mu.
+func (l *connLimiter) exceedsStreamShare(s *slot) bool {
+	return s.from.IsValid() && s.counts[connStreaming] > max(l.limits.streams*2/3, 1)
 }
 
 // capacity returns the number of slots for all but streams. The caller holds mu.

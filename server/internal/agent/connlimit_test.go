@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -176,31 +177,39 @@ type remoteConn struct {
 
 func (c remoteConn) RemoteAddr() net.Addr { return c.from }
 
-// Loopback may have all streams.
+// One address may be a proxy, so it gets all streams. Only loopback keeps them when another address comes.
 func TestOneAddressCannotHoldAllConnections(t *testing.T) {
-	const connections, unreserved = 8, 8 * 3 / 4
+	const connections, all, third = 8, 6, 2
 	for _, c := range []struct {
-		from []string
-		want int
+		first, second string
+		want          int // streams of the second
 	}{
-		{[]string{"192.0.2.1"}, connections / perAddressDivisor},
-		{[]string{"2001:db8::1", "2001:db8::2"}, connections / perAddressDivisor}, // one network
-		{[]string{"192.0.2.1", "192.0.2.2"}, unreserved},
-		{[]string{"127.0.0.1"}, unreserved},
-		{[]string{"::1"}, unreserved},
+		{"192.0.2.1", "192.0.2.2", third},
+		{"192.0.2.1", "127.0.0.1", third},
+		{"192.0.2.1", "192.0.2.1", 0},
+		{"2001:db8::1", "2001:db8::2", 0}, // one network
+		{"127.0.0.1", "192.0.2.2", 0},
+		{"::1", "192.0.2.2", 0},
 	} {
 		for _, path := range []string{"/events", "/hijack"} {
-			addr := limitedServer(t, http.HandlerFunc(streams), connections, fromHosts(c.from...))
+			hosts := append(slices.Repeat([]string{c.first}, all), slices.Repeat([]string{c.second}, all)...)
+			addr := limitedServer(t, http.HandlerFunc(streams), connections, fromHosts(hosts...))
+			var last rawCaller
+			for i := range all {
+				last = dialRaw(t, addr)
+				if got := last.ask(rawRequest("GET " + path)); got != http.StatusOK {
+					t.Fatalf("stream %d of %s from %s: got the status %d, want 200", i, path, c.first, got)
+				}
+			}
 			statuses := map[int]int{}
-			first := dialRaw(t, addr)
-			statuses[first.ask(rawRequest("GET "+path))]++
-			for range 3*connections - 1 {
+			for range all {
 				statuses[dialRaw(t, addr).ask(rawRequest("GET "+path))]++
 			}
-			if statuses[http.StatusOK] != c.want || statuses[http.StatusTooManyRequests] != 3*connections-c.want {
-				t.Errorf("%s from %v: got the statuses %v, want 200 for %d and 429 for the rest", path, c.from, statuses, c.want)
+			if statuses[http.StatusOK] != c.want || statuses[http.StatusTooManyRequests] != all-c.want {
+				t.Errorf("%s from %s after %s: got the statuses %v, want 200 for %d and 429 for the rest",
+					path, c.second, c.first, statuses, c.want)
 			}
-			first.Close()
+			last.Close()
 			for end := time.Now().Add(time.Minute); dialRaw(t, addr).ask(rawRequest("GET "+path)) != http.StatusOK; {
 				if time.Now().After(end) {
 					t.Fatal("a closed connection makes no room")
