@@ -19,6 +19,8 @@ const (
 	// maxBodyValues limits the JSON values in a body. Decoded, a value such as {} can take hundreds of times
 	// its size, so the limit on bytes does not protect the memory.
 	maxBodyValues = 1 << 20
+	// valueBytes estimates the memory of a decoded JSON value, beside its text.
+	valueBytes = 64
 )
 
 // maxMessageBody returns the limit of a body that carries a message. The largest message fits even if each
@@ -55,6 +57,7 @@ type meteredBody struct {
 	memory   budget.Arrival
 	maxBytes int64
 	read     int
+	decoded  int   // estimated bytes of its values
 	err      error // of all further reads
 }
 
@@ -80,16 +83,34 @@ func (b *meteredBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.read += n
 	b.err = err
-	if b.read <= budget.SmallBytes {
-		return n, err
-	}
-	if (n > 0 && !b.memory.Grow(b.read)) || (err != nil && !b.memory.Finish()) {
-		// After an interrupt, net/http cancels each further request on an HTTP/1 connection.
-		b.w.Header().Set("Connection", "close")
-		b.err = fmt.Errorf("%w; they may have %d bytes", errBodyBudget, b.memory.Account.Limit())
+	if !b.charge(n) {
 		return 0, b.err
 	}
 	return n, err
+}
+
+// chargeValues takes the memory for decoding a number of JSON values.
+func (b *meteredBody) chargeValues(values int) error {
+	b.decoded += values * valueBytes
+	if !b.charge(values * valueBytes) {
+		return b.err
+	}
+	return nil
+}
+
+// charge updates the account after the body has grown by the given bytes, or has ended. If the body gets no
+// memory, it sets b.err and reports false.
+func (b *meteredBody) charge(added int) bool {
+	if b.read <= budget.SmallBytes {
+		return true
+	}
+	if (added > 0 && !b.memory.Grow(b.read+b.decoded)) || (b.err != nil && !b.memory.Finish()) {
+		// After an interrupt, net/http cancels each further request on an HTTP/1 connection.
+		b.w.Header().Set("Connection", "close")
+		b.err = fmt.Errorf("%w; they may have %d bytes", errBodyBudget, b.memory.Account.Limit())
+		return false
+	}
+	return true
 }
 
 // replace makes content the body, once that has been read. It has the same limit, and adds to the same memory.
@@ -110,16 +131,26 @@ func (b *meteredBody) release() {
 	}
 }
 
-// valueCounter reads JSON text, and fails with errBodyValues beyond maxBodyValues.
+// valueCounter reads JSON text, and fails with errBodyValues beyond maxBodyValues. If it reads a meteredBody,
+// it charges the values when the outermost one ends, because only then are they decoded.
 type valueCounter struct {
 	io.Reader
-	commas                int // outside of strings
+	values, charged       int // without the outermost one
+	depth                 int // of arrays and objects
+	isAfterOpening        bool
 	isInString, isEscaped bool
 }
 
 func (c *valueCounter) Read(p []byte) (int, error) {
 	n, err := c.Reader.Read(p)
+	hasEnded := false
 	for _, b := range p[:n] {
+		if c.isAfterOpening && b > ' ' {
+			c.isAfterOpening = false
+			if b != ']' && b != '}' { // no comma announces the first element
+				c.values++
+			}
+		}
 		switch {
 		case c.isEscaped:
 			c.isEscaped = false
@@ -127,12 +158,25 @@ func (c *valueCounter) Read(p []byte) (int, error) {
 			c.isEscaped = true
 		case b == '"':
 			c.isInString = !c.isInString
-		case b == ',' && !c.isInString:
-			c.commas++
+		case c.isInString:
+		case b == ',':
+			c.values++
+		case b == '[' || b == '{':
+			c.depth++
+			c.isAfterOpening = true
+		case b == ']' || b == '}':
+			c.depth--
+			hasEnded = hasEnded || c.depth == 0
 		}
 	}
-	if c.commas >= maxBodyValues {
+	if c.values >= maxBodyValues {
 		return 0, errBodyValues
+	}
+	if body, ok := c.Reader.(*meteredBody); ok && hasEnded {
+		if err := body.chargeValues(c.values - c.charged); err != nil {
+			return 0, err
+		}
+		c.charged = c.values
 	}
 	return n, err
 }

@@ -117,6 +117,27 @@ func TestEvictedUploadIsTold(t *testing.T) {
 	})
 }
 
+// Decoded, short values take many times their text. They count from then on, and not while they stall.
+func TestDecodedValuesTakeMemory(t *testing.T) {
+	const values = 10_000
+	body := `{"rows":[` + strings.Repeat("{},", values) + "{}]}"
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s, dial := uploadServer(t, 1<<20)
+		account, conn := &s.long.budget.HTTPRequests, dial()
+		fmt.Fprintf(conn, "POST /v1/import/kv HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", len(body)+1)
+		for _, step := range []struct {
+			text string
+			want int
+		}{{body[:len(body)-1], len(body) - 1}, {"}", len(body) + (values+2)*valueBytes}, {" ", 0}} {
+			io.WriteString(conn, step.text)
+			synctest.Wait()
+			if got := account.Used(); got != step.want {
+				t.Errorf("after %.10q: got %d bytes, want %d", step.text, got, step.want)
+			}
+		}
+	})
+}
+
 func TestFullAccountRefusesOnlyLargeBodies(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s, _ := uploadServer(t, 1<<20)
@@ -158,9 +179,15 @@ func TestLargestMessageGetsThrough(t *testing.T) {
 	}
 }
 
-func TestCommasInStringsAreNoValues(t *testing.T) {
-	c := valueCounter{Reader: strings.NewReader(`["a,b","\",","\\",1]`)}
-	if _, err := io.ReadAll(&c); err != nil || c.commas != 3 {
-		t.Errorf("got %d commas, %v, want 3", c.commas, err)
+func TestValuesAreCounted(t *testing.T) {
+	for text, want := range map[string]int{
+		`["a,b","\",","\\",1]`: 4,
+		`["[{",[ ],{}]`:        3,
+		`[[[{"a": [1]}]]]`:     5,
+	} {
+		c := valueCounter{Reader: strings.NewReader(text)}
+		if _, err := io.ReadAll(&c); err != nil || c.values != want {
+			t.Errorf("%s: got %d values in the outermost one, %v, want %d", text, c.values, err, want)
+		}
 	}
 }
