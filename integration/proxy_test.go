@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"chainmail"
@@ -198,6 +199,60 @@ func (c *cluster) checkStreamsThrough(proxy *api.Client) {
 		e, err, _ := events()
 		c.must(err)
 		text = e.Text
+	}
+}
+
+// By default, nginx avoids a member for 10 s after a failure, so a fast rolling restart leaves it none.
+func TestProxyWithItsDefaultsInRollingRestart(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	testenv.Program(t, "nginx")
+	t.Parallel()
+	c := startClusterWith(t, build(t, "..", "./examples/tickets"), 3,
+		process.Settings{Store: chainmail.StorePebble, Extra: "acl {\n  hosts = [\"members\"]\n}\n"}, nil)
+	proxy := c.startProxy("nginx", fmt.Sprintf(`upstream members { server %s; server %s; server %s; }
+		server { listen LISTEN; location / { proxy_pass http://members; } }`,
+		c.members[0].HTTP, c.members[1].HTTP, c.members[2].HTTP), "http://LISTEN")
+	cl := c.clientOf(proxy)
+	defer cl.Close()
+	watch, stopWatch := iter.Pull2(cl.Watch(t.Context(), "kv", "round"))
+	defer stopWatch()
+	events, stopEvents := iter.Pull2(cl.ReadTopic(t.Context(), "sales", "oldest", false))
+	defer stopEvents()
+
+	var rows []byte
+	for i := range 200 {
+		rows = fmt.Appendf(rows, `{"key":"row/%d","value":"x"}`+"\n", i)
+	}
+	file := writeFile(t, string(rows))
+	importing, stopImports := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stopImports()
+	wg.Go(func() {
+		for importing.Err() == nil && !t.Failed() {
+			expect(t, nil, 0, "200 rows", "--http-addr", proxy, "kv", "import", file)
+		}
+	})
+
+	// The writes pass no proxy, so that they do not slow the restarts down.
+	checkStreams := func(round string) {
+		_, err := c.client.Put(waitContext(t), "round", []byte(round))
+		c.must(err)
+		_, err = api.Publish.At("sales").Call(waitContext(t), c.client, []api.TopicRecord{{Key: round, Value: []byte("{}")}})
+		c.must(err)
+		for e := (api.Watched{}); !strings.Contains(string(e.Value), round); {
+			e, err, _ = watch()
+			c.must(err)
+		}
+		if e, err, _ := events(); err != nil || e.Key != round {
+			t.Fatalf("got the event %q, %v, want %q", e.Key, err, round)
+		}
+	}
+	checkStreams("first")
+	for _, m := range c.members {
+		c.restart(m)
+		c.awaitReady(c.members...)
+		checkStreams(m.ID)
 	}
 }
 
