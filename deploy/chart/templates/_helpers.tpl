@@ -60,6 +60,16 @@ securityContext:
 {{- end }}
 
 {{/*
+The key of the token file in the Secret. It is that of an existingSecret, so that adopting the chart's own
+restarts no pod. But pods of 0.1.0 mount that key, and would not start again with the right metrics in it.
+*/}}
+{{- define "chainmail.tokensKey" -}}
+{{- $data := (lookup "v1" "Secret" .Release.Namespace (include "chainmail.name" .)).data | default dict -}}
+{{- $oldLine := printf "read sha256:%s" (get $data "read-token" | b64dec | sha256sum) -}}
+{{- if and (not .Values.existingSecret) (get $data "tokens" | b64dec | contains $oldLine) }}tokens-2{{ else }}tokens{{ end -}}
+{{- end }}
+
+{{/*
 How the members are spread. The copies of a key are in different zones. Without zones, any two members
 share keys, so they should not share a machine while another one has fewer.
 

@@ -19,8 +19,7 @@
 {{- end }}
 {{- $operator := printf "operate sha256:%s" (b64dec $data.token | trim | sha256sum) }}
 {{- $scraper := printf "sha256:%s" (get $data "read-token" | b64dec | sha256sum) }}
-{{- /* Pods of 0.1.0 mount the key "tokens", and would not start again with the right metrics in it. */}}
-{{- $oldRight := ternary "read" "metrics" (get $data "tokens" | b64dec | contains (printf "read %s" $scraper)) }}
+{{- $oldRight := ternary "metrics" "read" (eq (include "chainmail.tokensKey" .) "tokens") }}
 {{- range $key, $right := dict "tokens" $oldRight "tokens-2" "metrics" }}
   {{- $_ := set $data $key (concat (list $operator (printf "%s %s" $right $scraper)) $.Values.grants | join "\n" | b64enc) }}
 {{- end }}

@@ -131,7 +131,7 @@ spec:
         - name: acl
           secret:
             secretName: {{ include "chainmail.secretName" . | quote }}
-            items: [{key: {{ if .Values.existingSecret }}tokens{{ else }}tokens-2{{ end }}, path: tokens}, {key: token, path: token}]
+            items: [{key: {{ include "chainmail.tokensKey" . }}, path: tokens}, {key: token, path: token}]
         - name: ca-key
           secret:
             secretName: {{ include "chainmail.secretName" . | quote }}
