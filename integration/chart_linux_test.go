@@ -137,7 +137,7 @@ func TestChartAfterDeletions(t *testing.T) {
 
 	r.run("kubectl delete serviceaccount chainmail-scale") // as before a parent chart enables this one
 	r.run(helmUpgrade + "--set updateStrategy.type=OnDelete,config=#new")
-	r.run("kubectl delete pod chainmail-1")
+	r.deleteRecreated("pod/chainmail-1")
 	r.run("kubectl wait statefulset/chainmail --for 'jsonpath={.status.updatedReplicas}=1'")
 	r.run("kubectl wait pod/chainmail-1 --for condition=Ready --timeout 2m")
 	r.expectStops(3)
@@ -295,6 +295,27 @@ func (r *release) run(script string) {
 	if out, err := r.command("sh", "-ec", script).CombinedOutput(); err != nil {
 		r.t.Fatalf("%s: %v\n%s", script, err, out)
 	}
+}
+
+// deleteRecreated deletes objects that a controller creates again, and waits until the old ones are gone.
+// kubectl can wait forever for that, if the new object appears just before its watch begins.
+func (r *release) deleteRecreated(objects string) {
+	r.t.Helper()
+	uids := func() ([]string, error) {
+		script := "kubectl get --ignore-not-found --no-headers -o custom-columns=:.metadata.uid " + objects
+		out, err := r.command("sh", "-ec", script).Output()
+		return strings.Fields(string(out)), err
+	}
+	old, err := uids()
+	r.must(err)
+	r.run("kubectl delete --wait=false " + objects)
+	r.await("the deletion of "+objects, func() error {
+		present, err := uids()
+		if slices.ContainsFunc(present, func(uid string) bool { return slices.Contains(old, uid) }) {
+			return fmt.Errorf("some of %v remain", old)
+		}
+		return err
+	})
 }
 
 func (r *release) runAndFail(script, want string) {
