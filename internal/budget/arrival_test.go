@@ -2,8 +2,9 @@ package budget
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"chainmail/internal/test/testenv"
 )
 
 func TestArrivalEvictsOnlyMuchSlowerOnes(t *testing.T) {
@@ -18,7 +19,7 @@ func TestArrivalEvictsOnlyMuchSlowerOnes(t *testing.T) {
 		"finished":          {otherStep: 3 * step, isFinished: true},
 		"cannot be stopped": {otherStep: 3 * step, isImmovable: true},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.VirtualTime(t, func(t *testing.T) {
 			var account Arrivals
 			account.SetLimit(SmallBytes)
 			other := Arrival{Account: &account, Began: time.Now(), Interrupt: func() bool { return !c.isImmovable }}
@@ -45,7 +46,7 @@ func TestArrivalEvictsOnlyMuchSlowerOnes(t *testing.T) {
 
 // An upload that has become slow must not use the speed of its beginning to evict a healthy one.
 func TestTricklingArrivalEvictsNobody(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		var account Arrivals
 		account.SetLimit(4 * SmallBytes)
 		begin := func(bytes int) *Arrival {
@@ -64,7 +65,7 @@ func TestTricklingArrivalEvictsNobody(t *testing.T) {
 }
 
 func TestArrivalWaitsForMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		var account Arrivals
 		account.SetLimit(SmallBytes)
 		account.Charge(SmallBytes)
