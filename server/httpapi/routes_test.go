@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
@@ -116,7 +117,7 @@ func testBodiesTogether(t *testing.T, announced int64) {
 		bodies = append(bodies, w)
 		slow.Go(func() { send(r); r.Close() })
 		io.WriteString(w, spaces)
-		io.WriteString(w, " ") // returns when the handler has counted the bytes before it
+		synctest.Wait() // until the handler has counted the bytes
 	}
 	if got := send(strings.NewReader(spaces + `""`)); got != http.StatusTooManyRequests {
 		t.Errorf("beside 32 MiB of bodies: got the status %d, want 429", got)
