@@ -99,9 +99,11 @@ func TestMovedStoreCanBePutBack(t *testing.T) {
 	}
 	flush := func(p *place) error { // an empty mount point has taken the place of the directory
 		check(t, os.Mkdir(p.dir, 0o700))
-		err := p.backend.run(t.Context(), p.backend.db.Flush)
+		_, err := p.backend.db.AsyncFlush() // Flush would never return, and keep the database open
+		check(t, err)
+		<-p.backend.ctx.Done()
 		check(t, os.Remove(p.dir))
-		return err
+		return p.backend.Err()
 	}
 	for _, use := range []func(*place) error{read, flush} {
 		p := placeWith(t, intact)
