@@ -75,7 +75,8 @@ func (b *browser) receipt(want string) {
 	b.t.Helper()
 	b.shows("receipt", want)
 	b.choose("#receipt [name=close]")
-	b.shows("receipt", "")
+	// The dialog is hidden a frame before the console learns of it, and takes another action.
+	b.await(`!document.getElementById("receipt")`)
 	b.press("Enter")
 	if text := b.text("receipt"); text != "" {
 		b.t.Fatalf("a second Enter has begun another action: %s", text)
