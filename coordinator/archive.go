@@ -31,7 +31,7 @@ func (c *local) saveIncarnation() error {
 	return nil
 }
 
-// archiveName gives the archived log a name like that of the archived store; see package store.
+// archiveName is the name of the archived log. Package store names its archive in the same way.
 const archiveName = "retired"
 
 // logDir returns the data directory of a Coordinator. Two files outlive its log, because the member

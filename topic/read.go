@@ -226,7 +226,7 @@ func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, isF
 }
 
 // oldestAfter returns the oldest offset of a partition, if a request for an earlier one has failed
-// because the retention has overtaken it. A lost segment fails likewise, but does not move that offset.
+// because the retention has overtaken it. A lost segment causes the same error, but the offset stays.
 func (d *definition) oldestAfter(ctx context.Context, a actor.Asker, partition int, offset uint64,
 	failure error) (oldest uint64, hasMoved bool) {
 	if !errors.Is(failure, rpc.ErrCompacted) {

@@ -41,7 +41,7 @@ func (c *Client) Progress(ctx context.Context, id string) (admin.ChangeProgress,
 // CallOptions are the options of a Client's writes. The zero value sets none.
 type CallOptions struct {
 	IdempotencyKey string        // for writes to actors
-	TTL            time.Duration // likewise
+	TTL            time.Duration // for writes to actors
 	Member         string        // for Leave, which any other member then refuses
 }
 

@@ -69,7 +69,7 @@ func (a *Arrival) tryGrow(total int) (ok, isFinal bool) {
 	}
 	wait := now.Sub(a.waitBegan)
 	switch {
-	case a.makeRoom(now):
+	case a.freeCapacity(now):
 		a.waitBegan = time.Time{}
 		a.waited += wait
 		a.stepBegan = a.stepBegan.Add(wait) // it is not the sender's fault
@@ -82,7 +82,7 @@ func (a *Arrival) tryGrow(total int) (ok, isFinal bool) {
 	return false, true
 }
 
-// record counts the bytes that have arrived, and begins the wait for room. The caller holds the lock.
+// record counts the bytes that have arrived, and begins the wait for capacity. The caller holds the lock.
 func (a *Arrival) record(total int, now time.Time) {
 	in := a.Account
 	if in.unfinished == nil {
@@ -125,13 +125,13 @@ func (a *Arrival) mayEvict(other *Arrival, now time.Time) bool {
 	return isStuck || isSlower(a.Patience/10)
 }
 
-// makeRoom reports whether the others hold less than the limit. If it can achieve that by evicting slow
+// freeCapacity reports whether the others hold less than the limit. If it can achieve that by evicting slow
 // ones, it does so, beginning with the oldest. The caller holds the lock.
-func (a *Arrival) makeRoom(now time.Time) bool {
+func (a *Arrival) freeCapacity(now time.Time) bool {
 	in := a.Account
 	limit := in.Limit()
-	hasRoom := func() bool { return in.Used()-a.held < limit }
-	if hasRoom() {
+	hasCapacity := func() bool { return in.Used()-a.held < limit }
+	if hasCapacity() {
 		return true
 	}
 	var slow []*Arrival
@@ -147,14 +147,14 @@ func (a *Arrival) makeRoom(now time.Time) bool {
 	}
 	slices.SortFunc(slow, func(x, y *Arrival) int { return x.Began.Compare(y.Began) })
 	for _, other := range slow {
-		if !hasRoom() && other.Interrupt() {
+		if !hasCapacity() && other.Interrupt() {
 			other.evict()
 		}
 	}
-	return hasRoom()
+	return hasCapacity()
 }
 
-// evict takes the memory of a for good. The caller holds the lock.
+// evict releases the memory of a, and makes each later Grow fail. The caller holds the lock.
 func (a *Arrival) evict() {
 	a.isEvicted = true
 	a.Account.refusals.Add(1)
@@ -175,7 +175,7 @@ func (a *Arrival) Finish() bool {
 	return !a.isEvicted
 }
 
-// Close gives back all bytes.
+// Close releases all bytes.
 func (a *Arrival) Close() {
 	a.Account.mu.Lock()
 	defer a.Account.mu.Unlock()

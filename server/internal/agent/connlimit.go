@@ -175,7 +175,7 @@ func (l *connLimiter) hold(s *slot, state connState) bool {
 		})
 		if victim == nil && state == connStreaming {
 			victim = l.takeVictim(func(other *slot) bool {
-				return other.state == connStreaming && other.from != s.from && l.exceedsStreamShare(other)
+				return other.state == connStreaming && other.from != s.from && l.exceedsStreamQuota(other)
 			})
 		}
 		if victim == nil {
@@ -198,8 +198,8 @@ func (l *connLimiter) hold(s *slot, state connState) bool {
 	return isHeld
 }
 
-// share protects a connection of HTTP/2 like the request that it has just been admitted for.
-func (l *connLimiter) share(conn *slot, state connState) {
+// protectConn protects a connection of HTTP/2 like the request that it has just been admitted for.
+func (l *connLimiter) protectConn(conn *slot, state connState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if conn.state != connStreaming { // a stream outlasts the requests beside it
@@ -224,9 +224,9 @@ func (l *connLimiter) isFull(s *slot, state connState) (inTotal, forAddress bool
 	return reaches(&l.total, l.capacity()-l.reserve()), s.from.IsValid() && reaches(s.counts, l.capacity()/perAddressDivisor)
 }
 
-// exceedsStreamShare reports whether the remote address of s has more than two thirds of the streams. It may
+// exceedsStreamQuota reports whether the remote address of s has more than two thirds of the streams. It may
 // have all, because it may be a proxy, but only until other addresses need them. The caller holds mu.
-func (l *connLimiter) exceedsStreamShare(s *slot) bool {
+func (l *connLimiter) exceedsStreamQuota(s *slot) bool {
 	return s.from.IsValid() && s.counts[connStreaming] > max(l.limits.streams*2/3, 1)
 }
 

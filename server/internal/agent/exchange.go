@@ -91,7 +91,7 @@ func (x *exchange) hold(state connState) bool {
 	}
 	x.state = state
 	if x.isMultiplexed() {
-		x.server.callers.share(&x.conn.slot, state)
+		x.server.callers.protectConn(&x.conn.slot, state)
 	}
 	return true
 }
