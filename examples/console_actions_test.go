@@ -75,7 +75,8 @@ func (b *browser) receipt(want string) {
 	b.t.Helper()
 	b.shows("receipt", want)
 	b.choose("#receipt [name=close]")
-	b.shows("receipt", "")
+	// The dialog is hidden a frame before the console learns of it, and takes another action.
+	b.await(`!document.getElementById("receipt")`)
 	b.press("Enter")
 	if text := b.text("receipt"); text != "" {
 		b.t.Fatalf("a second Enter has begun another action: %s", text)
@@ -156,6 +157,7 @@ type proxy struct {
 	console string        // the URL of the console behind it
 	lose    atomic.Int32  // if set, the status that replaces the answers to writes; -1 cuts them off
 	isDown  atomic.Bool   // it reaches no member
+	isOld   atomic.Bool   // writes reach a member whose program lacks the method
 	resume  chan struct{} // a write to the key slow waits until it is closed
 }
 
@@ -174,6 +176,9 @@ func newProxy(t *testing.T, console string) *proxy {
 			case <-p.resume:
 			case <-t.Context().Done():
 			}
+		}
+		if r.Method == http.MethodPost && p.isOld.Load() {
+			r.URL.Path += "-unknown"
 		}
 		status := int(p.lose.Load())
 		switch {
@@ -223,6 +228,11 @@ func TestConsoleRepeatsSafely(t *testing.T) {
 	b.shows("receipt", "It may have taken effect")
 	b.readable("unknown-receipt")
 	p.lose.Store(0)
+	p.isOld.Store(true)
+	b.choose(sendAgain)
+	b.shows("receipt", "has no method")
+	b.shows("receipt", "It may have taken effect")
+	p.isOld.Store(false)
 	b.await(`[sessionStorage.setItem("chainmail-token", "expired")]`)
 	b.choose(sendAgain)
 	b.shows("receipt", "does not allow this")

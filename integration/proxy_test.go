@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"chainmail"
@@ -198,6 +199,102 @@ func (c *cluster) checkStreamsThrough(proxy *api.Client) {
 		e, err, _ := events()
 		c.must(err)
 		text = e.Text
+	}
+}
+
+// Followers of a log get single entries through nginx, from the API and from an application's route.
+// They resume after a restart of the member.
+func TestProxyPassesALog(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	testenv.Program(t, "nginx")
+	t.Parallel()
+	public, err := process.Addresses(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := startClusterWith(t, build(t, "..", "./examples/chat"), 1, process.Settings{Store: chainmail.StorePebble,
+		Extra: fmt.Sprintf("public_addr = %q\nring {\n  replicas = 1\n}\n", public[0])}, nil)
+	config := strings.NewReplacer("MEMBER", c.members[0].HTTP, "LISTEN;", "LISTEN; location / { proxy_pass http://"+public[0]+"; }").
+		Replace(defaultProxies["nginx"])
+	base := c.startProxy("nginx", config, "http://LISTEN/cluster")
+	proxy, site := c.clientOf(base), c.clientOf(strings.TrimSuffix(base, "/cluster"))
+	defer proxy.Close()
+	defer site.Close()
+
+	ctx := waitContext(t)
+	next, stop := iter.Pull2(proxy.FollowLog(ctx, "room", "a//b", url.Values{}))
+	defer stop()
+	cursor := ""
+	for _, text := range []string{"first", "second"} {
+		body, err := site.Stream(ctx, "/rooms/a%2F%2Fb/posts?after="+cursor)
+		c.must(err)
+		defer body.Close()
+		c.must(proxy.Ask(ctx, "room", "a//b", "say", false, map[string]string{"author": "ada", "text": text}, nil))
+		e, err, _ := next()
+		c.must(err)
+		lines := bufio.NewScanner(body)
+		for lines.Scan() && !strings.HasPrefix(lines.Text(), "data: {") {
+		}
+		if !strings.Contains(string(e.Value), text) || !strings.Contains(lines.Text(), text) {
+			t.Fatalf("got %s from the API and %q from the application, want %s", e.Value, lines.Text(), text)
+		}
+		cursor = e.Cursor
+		c.restart(c.members[0])
+		c.awaitReady(c.members...)
+	}
+}
+
+// By default, nginx avoids a member for 10 s after a failure, so a fast rolling restart leaves it none.
+func TestProxyWithItsDefaultsInRollingRestart(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	testenv.Program(t, "nginx")
+	t.Parallel()
+	c := startClusterWith(t, build(t, "..", "./examples/tickets"), 3,
+		process.Settings{Store: chainmail.StorePebble, Extra: "acl {\n  hosts = [\"members\"]\n}\n"}, nil)
+	proxy := c.startProxy("nginx", fmt.Sprintf(`upstream members { server %s; server %s; server %s; }
+		server { listen LISTEN; location / { proxy_pass http://members; } }`,
+		c.members[0].HTTP, c.members[1].HTTP, c.members[2].HTTP), "http://LISTEN")
+	cl := c.clientOf(proxy)
+	defer cl.Close()
+	watch, stopWatch := iter.Pull2(cl.Watch(t.Context(), "kv", "round"))
+	defer stopWatch()
+	events, stopEvents := iter.Pull2(cl.ReadTopic(t.Context(), "sales", "oldest", false))
+	defer stopEvents()
+
+	var rows []byte
+	for i := range 200 {
+		rows = fmt.Appendf(rows, `{"key":"row/%d","value":"x"}`+"\n", i)
+	}
+	file := writeFile(t, string(rows))
+	importing, stopImports := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stopImports()
+	wg.Go(func() {
+		for importing.Err() == nil && !t.Failed() {
+			expect(t, nil, 0, "200 rows", "--http-addr", proxy, "kv", "import", file)
+		}
+	})
+
+	// The writes pass no proxy, so that they do not slow the restarts down.
+	checkStreams := func(round string) {
+		_, err := c.client.Put(waitContext(t), "round", []byte(round))
+		c.must(err)
+		_, err = api.Publish.At("sales").Call(waitContext(t), c.client, []api.TopicRecord{{Key: round, Value: []byte("{}")}})
+		c.must(err)
+		for e := (api.Watched{}); !strings.Contains(string(e.Value), round); {
+			e, err, _ = watch()
+			c.must(err)
+		}
+		if e, err, _ := events(); err != nil || e.Key != round {
+			t.Fatalf("got the event %q, %v, want %q", e.Key, err, round)
+		}
+	}
+	checkStreams("first")
+	for _, m := range c.members {
+		c.restart(m)
+		c.awaitReady(c.members...)
+		checkStreams(m.ID)
 	}
 }
 

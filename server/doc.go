@@ -28,7 +28,7 @@
 // This package is the command line. The running member is in server/internal/agent, and its
 // settings are in server/internal/config. All commands share these files:
 //
-//	main.go, cli.go                Program and exit codes; global flags, the API client and prompts
+//	main.go, cli.go, clitls.go     Program and exit codes; global flags, the API client and prompts
 //	flags.go, files.go             the rules for all flags and variables; files, and - in their place
 //	help.go, examples.go, text.go  the help; tables that are safe to print
 //
@@ -42,7 +42,7 @@
 //	loss.go, recover.go                     operator
 //	status.go, ring.go, ui.go               status, health, limits, events, ring and ui
 //	actors.go, state.go, types.go           actors, kv and counter; states; schemas
-//	import.go, watch.go, index.go           kv import, watch and index
+//	import.go, watch.go, log.go, index.go   kv import, watch, actors log and index
 //	messages.go, workflow.go, topic.go      messages, workflow and topic
 //	snapshot.go, restore.go                 snapshot
 //	kubernetes.go, kubeapi.go               what the Helm chart runs in its pods

@@ -14,6 +14,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/logs"
 	"chainmail/rpc"
 )
 
@@ -73,7 +74,7 @@ func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
 // The events of a partition come in order, without gaps or repeats. While a partition is unavailable, Read waits
 // for it. It ends with an error when ctx ends, and with rpc.ErrCompacted if the next event is no longer retained.
 // An offset beyond the end of its partition is rpc.ErrRejected.
-// Read holds about 1 MiB for each partition.
+// Read holds about 1 MiB for each partition. The readers on one member or client share one poll for new events.
 func (t *Topic[T]) Read(ctx context.Context, a actor.Asker, from Offsets) iter.Seq2[Event[T], error] {
 	return reader[T]{t.d, t.decode, a}.forward(ctx, from)
 }
@@ -116,7 +117,7 @@ func (d *definition) checkOffsets(method string, at Offsets) error {
 
 // fetch reads the events at an offset of a partition, and follows a redirect to the segment that
 // holds them. The function send makes each call.
-func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) ([]byte, error)) ([]batch, error) {
+func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) ([]byte, error)) ([]logs.Batch, error) {
 	for key := strconv.Itoa(partition); ; {
 		var c chunk
 		body, _ := d.typ.Encode(&q) // cannot fail
@@ -127,26 +128,33 @@ func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) (
 		key = c.Segment
 		q.End = c.End
 		if key == "" || err != nil {
-			return c.Batches, err
+			return convertBatches[logs.Batch](c.Batches), err
 		}
 	}
 }
 
-func (r reader[T]) poll(ctx context.Context, partition int, q readRequest) ([]batch, error) {
-	return r.fetch(partition, q, func(c calls.Call) ([]byte, error) { return calls.Poll(ctx, calls.Of(r.asker), c) })
+// source is a partition as a logs.Source.
+type source struct {
+	d         *definition
+	partition int
+}
+
+func (s source) Fetch(q logs.Request, send func(calls.Call) ([]byte, error)) (logs.Chunk, error) {
+	batches, err := s.d.fetch(s.partition, readRequest{Offset: q.Offset, Waits: q.Waits}, send)
+	return logs.Chunk{Batches: batches}, err
 }
 
 // events decodes batches, and yields their events with offsets in the range [from, to).
-func (r reader[T]) events(partition int, batches []batch, from, to uint64) iter.Seq2[Event[T], error] {
+func (r reader[T]) events(partition int, batches []logs.Batch, from, to uint64) iter.Seq2[Event[T], error] {
 	return func(yield func(Event[T], error) bool) {
 		for _, b := range batches {
-			if b.end() <= from || b.Offset >= to {
+			if b.End() <= from || b.Offset >= to {
 				continue
 			}
 			records, err := r.decode(b.Records)
 			if err != nil {
 				yield(Event[T]{Partition: partition, Offset: b.Offset}, fmt.Errorf("topic %s, partition %d: decode offsets %d to %d: %w",
-					r.typ.Name, partition, b.Offset, b.end()-1, err))
+					r.typ.Name, partition, b.Offset, b.End()-1, err))
 				return
 			}
 			for i, x := range records {
@@ -199,8 +207,11 @@ func (r reader[T]) forward(ctx context.Context, from Offsets) iter.Seq2[Event[T]
 // a read fails. With isFromOldest, the offset follows the retention until the first event.
 func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, isFromOldest bool,
 	out chan<- iter.Seq2[Event[T], error]) {
-	for {
-		batches, err := r.poll(ctx, partition, readRequest{Offset: offset, Waits: true})
+	f := logs.NewFollower(source{r.definition, partition}, "", r.read.Call(strconv.Itoa(partition), nil))
+	defer f.Close()
+	for isFirst := true; ; isFirst = false {
+		c, err := f.Next(ctx, calls.Of(r.asker), logs.Request{Offset: offset, Waits: !isFirst})
+		batches := c.Batches
 		if isFromOldest {
 			if oldest, hasMoved := r.oldestAfter(ctx, r.asker, partition, offset, err); hasMoved {
 				offset = oldest
@@ -212,7 +223,7 @@ func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, isF
 		if err != nil {
 			events = func(yield func(Event[T], error) bool) { yield(Event[T]{Partition: partition, Offset: offset}, err) }
 		} else if len(batches) > 0 {
-			offset = batches[len(batches)-1].end()
+			offset = batches[len(batches)-1].End()
 		}
 		select {
 		case out <- events:
@@ -226,7 +237,7 @@ func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, isF
 }
 
 // oldestAfter returns the oldest offset of a partition, if a request for an earlier one has failed
-// because the retention has overtaken it. A lost segment fails likewise, but does not move that offset.
+// because the retention has overtaken it. A lost segment causes the same error, but the offset stays.
 func (d *definition) oldestAfter(ctx context.Context, a actor.Asker, partition int, offset uint64,
 	failure error) (oldest uint64, hasMoved bool) {
 	if !errors.Is(failure, rpc.ErrCompacted) {
@@ -239,9 +250,9 @@ func (d *definition) oldestAfter(ctx context.Context, a actor.Asker, partition i
 // backwardCursor is the position in one partition of a reader that goes from newer to older
 // events, with the events that it has fetched ahead.
 type backwardCursor[T any] struct {
-	before  uint64     // the next event is the one before this offset
-	batches []batch    // fetched, oldest first
-	events  []Event[T] // of one batch, which is no longer in batches; decoded events take much more memory
+	before  uint64       // the next event is the one before this offset
+	batches []logs.Batch // fetched, oldest first
+	events  []Event[T]   // of one batch, which is no longer in batches; decoded events take much more memory
 }
 
 func (r reader[T]) backward(ctx context.Context, before Offsets) iter.Seq2[Event[T], error] {
@@ -298,8 +309,10 @@ func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[
 
 // batchesBefore fetches the events that precede an offset, for a backward read. It returns no
 // batches if the partition retains no older event.
-func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint64) ([]batch, error) {
-	batches, err := r.poll(ctx, partition, readRequest{Offset: offset - 1, Backward: true})
+func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint64) ([]logs.Batch, error) {
+	batches, err := r.fetch(partition, readRequest{Offset: offset - 1, Backward: true}, func(c calls.Call) ([]byte, error) {
+		return calls.Poll(ctx, calls.Of(r.asker), c)
+	})
 	if errors.Is(err, rpc.ErrCompacted) { // the regular end, unless a segment was lost
 		if info, err := r.describe.Ask(ctx, r.asker, strconv.Itoa(partition), actor.None{}); err != nil || offset <= info.First {
 			return nil, err

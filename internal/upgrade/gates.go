@@ -48,3 +48,11 @@ const OrderedPins = 2
 // ClusterTime is the cluster version whose binaries keep the cluster time, and answer the request
 // for it. Nothing is stored, so they ask each other before that version is final.
 const ClusterTime = 2
+
+// Logs is the cluster version from which a key may have a log. An older member would delete the key,
+// or let it expire, and leave the segments of its log behind.
+const Logs = 3
+
+// WatchDeltas is the cluster version from which a watcher asks for only the pages that have changed. An
+// older owner would reject that request.
+const WatchDeltas = 3

@@ -14,6 +14,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
 	"chainmail/internal/syncx"
@@ -52,8 +53,9 @@ type instance struct {
 	hasWork    bool          // the last message left work for Run
 	changed    chan struct{} // see Turn.Changed; capacity 1, or nil
 
-	timers map[string]*timer
-	jobs   jobs
+	timers   map[string]*timer
+	jobs     jobs
+	removals kinds.Removals
 
 	isStale    atomic.Bool             // the next message must load st again
 	passed     atomic.Pointer[any]     // see Turn.PassToRun
@@ -165,9 +167,14 @@ func (i *instance) endTurn(ctx *turnCtx) {
 // runWithoutLoading runs the internal methods that must not load the actor, because loading could
 // change its state, or fail. It returns nil for all other messages.
 func (i *instance) runWithoutLoading(ctx *turnCtx, e *protocol.Execute) *protocol.Executed {
+	if logs.IsMethod(e.Method) {
+		return i.runLog(ctx, e)
+	}
 	switch e.Method {
+	case protocol.RestoreMethod, protocol.DeleteMethod: // Host.Run passes on only those of segments
+		return i.runLog(ctx, e)
 	case protocol.WatchMethod:
-		return i.h.runWatch(ctx, e)
+		return i.h.runWatch(ctx, e, &i.removals)
 	case holdsMethod:
 		return i.runHolds(e)
 	case skipIndexesMethod:

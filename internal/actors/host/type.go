@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 	"chainmail/rpc"
 )
 
@@ -59,7 +60,7 @@ type Type struct {
 	methods   map[string]*Method
 	indexes   []*Index
 	claims    *Type // nil if isDerived; see membership.ClaimSuffix
-	isDerived bool  // its keys follow from those of another type, so a restore skips them
+	isDerived bool  // its keys serve those of another type: they are claims, or the segments of logs
 	err       error // the first error in the definition
 }
 
@@ -93,6 +94,8 @@ func (d *Type) Init() Ref {
 		d.Fail("Replicas is %d, Mailbox %d; none of them may be negative", d.Replicas, d.Mailbox)
 	case d.Pinned && d.Replicas > 1:
 		d.Fail("pinned keys have one copy, but Replicas is %d", d.Replicas)
+	case d.Pinned && hasLog(d.plan):
+		d.Fail("a pinned type cannot have a log, whose segments are spread over the cluster; use a List")
 	case d.SchemaVersion < 0 || (d.SchemaVersion > 0) != (d.Migrate != nil):
 		d.Fail("SchemaVersion is %d, and Migrate is set: %t; a type has both, with a SchemaVersion above 0, or none",
 			d.SchemaVersion, d.Migrate != nil)
@@ -172,7 +175,7 @@ func (r Ref) definition() *Type { return r.d }
 func TypeOf(t Definer) *Type { return t.definition() }
 
 // TypesOf returns the definitions of an application's types, and those for the claims of their unique
-// indexes. It fails if one is invalid, or if two have the same name.
+// indexes and for the segments of their logs. It fails if one is invalid, or if two have the same name.
 func TypesOf[D Definer](types []D) (out []*Type, err error) {
 	for _, t := range types {
 		if v := reflect.ValueOf(t); !v.IsValid() || v.IsZero() || t.definition() == nil {
@@ -182,6 +185,10 @@ func TypesOf[D Definer](types []D) (out []*Type, err error) {
 		registered := []*Type{d}
 		if d.hasUniqueIndex() {
 			registered = append(registered, d.claims)
+		}
+		// If Migrate removes a log, a new cluster still needs the type in order to restore an earlier snapshot.
+		if hasLog(d.plan) || d.err == nil && hasLog(d.earlierFields()) {
+			registered = append(registered, newSegmentType(d))
 		}
 		for _, d := range registered {
 			hasSameName := func(o *Type) bool { return o.Name == d.Name }
@@ -197,13 +204,16 @@ func TypesOf[D Definer](types []D) (out []*Type, err error) {
 	return out, nil
 }
 
-// withAllClaims returns a result of TypesOf, and the types for the claims of those that have no unique
-// index. Another member's program may have one.
-func withAllClaims(types []*Type) []*Type {
+// withAllDerived returns a result of TypesOf, and the types for the claims and the segments of those that have no
+// unique index or no log. Another program may have one, or may have had it.
+func withAllDerived(types []*Type) []*Type {
 	all := slices.Clone(types)
 	for _, d := range types {
 		if !d.isDerived && !d.hasUniqueIndex() {
 			all = append(all, d.claims)
+		}
+		if !d.isDerived && !hasLog(d.plan) {
+			all = append(all, newSegmentType(d))
 		}
 	}
 	return all
@@ -252,7 +262,7 @@ func CoreTypes(types []*Type) map[string]protocol.TypeConfig {
 		protocol.OutcomeType:  {Idle: internalIdle, Queries: []string{protocol.ReadOutcomeMethod}, HasPlainExpiry: true},
 		protocol.PreImageType: {Idle: internalIdle},
 	}
-	for _, d := range withAllClaims(types) {
+	for _, d := range withAllDerived(types) {
 		out[d.Name] = protocol.TypeConfig{
 			Idle: max(d.Idle, 0), Large: d.IsLarge, Mailbox: d.Mailbox, Queries: d.plainQueries(), LongPolls: d.longPolls(),
 			HasPlainExpiry: !d.hasUniqueIndex(),
@@ -271,6 +281,9 @@ func CoreTypes(types []*Type) map[string]protocol.TypeConfig {
 // plainQueries returns the names of the queries that only read the stored state. There are none if
 // loading the actor runs code that may rely on being its only activation.
 func (d *Type) plainQueries() (names []string) {
+	if protocol.IsSegmentType(d.Name) {
+		return []string{protocol.ReadSegmentMethod, logs.OwnReadMethod}
+	}
 	runsWhenLoaded := d.Run != nil && d.HasWork == nil
 	if runsWhenLoaded || d.OnActivate != nil || d.OnDeactivate != nil {
 		return nil

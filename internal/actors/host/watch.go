@@ -6,6 +6,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
 )
 
@@ -16,13 +17,15 @@ type Feed struct {
 	Message func(key, stamp string, pages map[string][]byte) messages.Message
 }
 
-// addChangeMessages adds to a write what tells others about it: durable messages for change feeds and for
-// releasing values of unique indexes.
+// addChangeMessages adds to a write what tells others about it: durable messages for change feeds, for
+// releasing values of unique indexes, and for the segments of logs.
 func (h *Host) addChangeMessages(e *protocol.Execute, x *protocol.Executed) {
 	if len(x.Changes) == 0 {
 		return
 	}
-	all := h.releases(e, x.Changes)
+	var all []messages.Message
+	x.Changes, all = logs.Maintain(e, x.Changes, h.Now)
+	all = append(all, h.releases(e, x.Changes)...)
 	if feeds := h.feeds[e.Key.Type]; len(feeds) > 0 {
 		if pages, hasChanged := kinds.WatchedAfter(e, x); hasChanged {
 			for _, feed := range feeds {
@@ -36,9 +39,9 @@ func (h *Host) addChangeMessages(e *protocol.Execute, x *protocol.Executed) {
 }
 
 // runWatch handles a message from a watcher, wrapped in the Incoming interceptors.
-func (h *Host) runWatch(ctx context.Context, e *protocol.Execute) (x *protocol.Executed) {
+func (h *Host) runWatch(ctx context.Context, e *protocol.Execute, removals *kinds.Removals) (x *protocol.Executed) {
 	err := h.intercept(ctx, &e.Request, func() error {
-		x = kinds.RunWatch(e)
+		x = removals.RunWatch(e)
 		return nil
 	})
 	if err != nil {
@@ -48,8 +51,8 @@ func (h *Host) runWatch(ctx context.Context, e *protocol.Execute) (x *protocol.E
 }
 
 // Intercept applies the member's incoming interceptors to a request that no actor runs, such as a
-// listing of keys. f answers the request. The result describes the error, and is the zero value if
-// there is none.
+// listing of keys, or a shared poll. f answers the request. The result describes the error, and is the
+// zero value if there is none.
 func (h *Host) Intercept(q *protocol.Request, f func() error) protocol.Result {
 	e := &protocol.Execute{Request: *q}
 	if err := h.intercept(h.incomingContext(e), q, f); err != nil {
