@@ -7,6 +7,7 @@ COPY . .
 RUN CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /out/files/usr/local/bin/cluster ./cmd/cluster
 RUN install -D -t /out/files/etc/ssl/certs /etc/ssl/certs/ca-certificates.crt
 RUN mkdir -p /out/data/lib/cluster
+RUN mkdir -m 1777 /out/files/tmp
 
 FROM scratch
 COPY --from=build /out/files /
