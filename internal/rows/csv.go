@@ -43,8 +43,28 @@ func (o occurrences) String() string {
 	return fmt.Sprintf("line %d and %d more", o.first, o.count-1)
 }
 
-// NewCSV reads r up to its header. name is the file name for error messages, and key names the key column.
+// NewCSV reads a file for kv up to its header. name is the file name for error messages, and key names the
+// key column.
 func NewCSV(r io.Reader, name, key string) (*CSV, error) {
+	c, err := openCSV(r, name, key, maxKVRecordBytes)
+	if err != nil {
+		return nil, err
+	}
+	// The key is the only name of which the wanted letter case is known. The others follow it.
+	written := c.Columns[c.Key]
+	if strings.TrimSpace(written) == strings.TrimSpace(key) || key != strings.ToLower(key) {
+		return c, nil
+	}
+	c.notes = append(c.notes, fmt.Sprintf("the names of columns are put in lower case, like the key; "+
+		"to keep them, name the key %q", written))
+	for i := range c.header {
+		c.header[i] = strings.ToLower(c.header[i])
+	}
+	return c, c.nameColumns(key)
+}
+
+// openCSV reads r up to its header. A record may have maxBytes.
+func openCSV(r io.Reader, name, key string, maxBytes int) (*CSV, error) {
 	start, err := io.ReadAll(io.LimitReader(r, maxStartBytes))
 	if err != nil {
 		return nil, err
@@ -57,7 +77,7 @@ func NewCSV(r io.Reader, name, key string) (*CSV, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &CSV{records: records{lines: textio.NewLines(whole, name, maxRecordBytes), separator: h.separator}}
+	c := &CSV{records: newRecords(whole, name, h.separator, maxBytes)}
 	for c.line < h.line {
 		if c.header, err = c.next(); err != nil && !errors.Is(err, errQuote) {
 			return nil, err
@@ -66,35 +86,21 @@ func NewCSV(r io.Reader, name, key string) (*CSV, error) {
 	if h.line > 1 {
 		c.notes = append(c.notes, fmt.Sprintf("the header is in line %d; what is above it is skipped", h.line))
 	}
-	if err := c.nameColumns(key); err != nil {
-		return nil, textio.Errorf(name, h.line, "%w", err)
-	}
-	return c, nil
+	return c, c.nameColumns(key)
 }
 
 // nameColumns sets the columns from the header.
 func (c *CSV) nameColumns(key string) error {
-	names := slices.Clone(c.header)
+	names := c.header
 	for names[len(names)-1] == "" && len(names) > 1 {
 		names = names[:len(names)-1]
 	}
-	isKey := func(name string) bool { return strings.TrimSpace(name) == strings.TrimSpace(key) }
-	if !slices.ContainsFunc(names, isKey) {
-		i := slices.IndexFunc(names, func(name string) bool { return isSameName(name, key) })
-		// The key is the only name of which the wanted letter case is known. The others follow it.
-		if key == strings.ToLower(key) {
-			c.notes = append(c.notes, fmt.Sprintf("the names of columns are put in lower case, like the key; "+
-				"to keep them, name the key %q", names[i]))
-			for j := range names {
-				names[j] = strings.ToLower(names[j])
-			}
-		}
-		key = names[i]
-	}
+	c.Columns = nil
+	c.positions = nil
 	isSeen := map[string]bool{}
 	for i, name := range names {
 		if isSeen[name] && name != "" {
-			return fmt.Errorf("column %.100q occurs twice; rename one", name)
+			return textio.Errorf(c.lines.Name, c.line, "column %.100q occurs twice; rename one", name)
 		}
 		// One column needs no name, because pandas and R give none to their row labels.
 		if !isSeen[name] {
@@ -103,7 +109,10 @@ func (c *CSV) nameColumns(key string) error {
 		}
 		isSeen[name] = true
 	}
-	c.Key = slices.IndexFunc(c.Columns, isKey)
+	c.Key = slices.IndexFunc(c.Columns, func(name string) bool { return strings.TrimSpace(name) == strings.TrimSpace(key) })
+	if c.Key < 0 {
+		c.Key = slices.IndexFunc(c.Columns, func(name string) bool { return isSameName(name, key) })
+	}
 	return nil
 }
 

@@ -15,7 +15,7 @@ import (
 // A header must begin within maxHeaderLine lines, and end within maxStartBytes.
 const (
 	maxHeaderLine = 100
-	maxStartBytes = 2 * maxRecordBytes
+	maxStartBytes = 2 * maxKVRecordBytes
 )
 
 // separators are those that CSV files may have. If several fit equally well, the first is taken.
@@ -51,7 +51,7 @@ func findHeader(start []byte, name, key string) (header, error) {
 	var firstLine int
 	var readErr error
 	for _, separator := range separators {
-		in := records{lines: textio.NewLines(bytes.NewReader(start), name, maxRecordBytes), separator: separator}
+		in := newRecords(bytes.NewReader(start), name, separator, maxKVRecordBytes)
 		for above := 0; in.lines.Number < maxHeaderLine; {
 			cells, err := in.next()
 			if errors.Is(err, errQuote) { // it is a title, or has another separator
@@ -93,6 +93,8 @@ func missingHeader(name, key string, first []string, line int, readErr error) er
 		return readErr
 	case strings.Contains(strings.Join(first, ""), "\x00"):
 		return textio.Errorf(name, line, "the file is binary, or UTF-16 without a byte order mark; save it as CSV in UTF-8")
+	case key == keyColumn:
+		hint = "; name the column of the keys with --key"
 	case strings.HasPrefix(first[0], "{"):
 		hint = "; for a file of JSON objects, leave out --key"
 	case len(first) == 1:
@@ -107,8 +109,8 @@ func missingHeader(name, key string, first []string, line int, readErr error) er
 
 // listCells quotes the first cells of a record, for a message.
 func listCells(cells []string) string {
-	const maxCells = 30
-	return fmt.Sprintf("%.40q", cells[:min(len(cells), maxCells)])
+	const maxListed = 30
+	return fmt.Sprintf("%.40q", cells[:min(len(cells), maxListed)])
 }
 
 func isSameName(a, b string) bool {

@@ -12,8 +12,8 @@ import (
 	"chainmail/internal/textio"
 )
 
-// maxObjectBytes limits the text of one JSON object. The largest value fits with each byte escaped.
-const maxObjectBytes = 8 << 20
+// maxKVObjectBytes limits the text of one JSON object for kv. The largest value fits with each byte escaped.
+const maxKVObjectBytes = 8 << 20
 
 // JSONLines reads a file of JSON objects. An object may also span lines, as jq prints it.
 type JSONLines struct {
@@ -22,8 +22,10 @@ type JSONLines struct {
 }
 
 // NewJSONLines returns a reader of r. name is the file name for error messages.
-func NewJSONLines(r io.Reader, name string) *JSONLines {
-	feed := &lineFeed{lines: textio.NewLines(r, name, maxObjectBytes)}
+func NewJSONLines(r io.Reader, name string) *JSONLines { return newJSONLines(r, name, MaxRecordBytes) }
+
+func newJSONLines(r io.Reader, name string, maxBytes int) *JSONLines {
+	feed := &lineFeed{lines: textio.NewLines(r, name, maxBytes), maxBytes: maxBytes}
 	return &JSONLines{feed, codec.NewJSONReader(feed)}
 }
 
@@ -67,6 +69,7 @@ func notObject(first byte) string {
 // was read last.
 type lineFeed struct {
 	lines       *textio.Lines
+	maxBytes    int    // of an object
 	rest        string // of the current line
 	objectBytes int    // read since the last object
 	err         error  // of lines
@@ -86,8 +89,8 @@ func (f *lineFeed) Read(p []byte) (int, error) {
 	n := copy(p, f.rest)
 	f.rest = f.rest[n:]
 	f.objectBytes += n
-	if f.objectBytes > maxObjectBytes+len("\r\n") {
-		return 0, fmt.Errorf("it has more than %d bytes", maxObjectBytes)
+	if f.objectBytes > f.maxBytes+len("\r\n") {
+		return 0, fmt.Errorf("it has more than %d bytes", f.maxBytes)
 	}
 	return n, nil
 }

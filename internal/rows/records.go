@@ -1,6 +1,7 @@
 package rows
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"strings"
@@ -10,8 +11,13 @@ import (
 )
 
 const (
-	// maxRecordBytes limits the text of one CSV record. It is twice the largest value.
-	maxRecordBytes = 2 << 20
+	// MaxRecordBytes limits the text of one row of a Table, or one object of JSONLines. The largest state
+	// fits with each byte escaped.
+	MaxRecordBytes = 64 << 20
+	// maxKVRecordBytes limits a CSV record for kv. It is twice the largest value.
+	maxKVRecordBytes = 2 << 20
+	// maxCells limits a record, because an empty cell takes 17 times more memory than text.
+	maxCells = 1 << 18
 	// byteOrderMark begins a line in the middle of files that were joined.
 	byteOrderMark = "\ufeff"
 )
@@ -19,15 +25,24 @@ const (
 // errQuote is in the errors of records after which reading can go on.
 var errQuote = errors.New(`within quotes, write each " twice`)
 
-// records splits lines into the cells of RFC 4180. Unlike encoding/csv, it accepts any line end and spaces
-// around quotes, trims only cells without quotes, and stops at a limit if a quote is not closed.
+// records splits lines into the cells of RFC 4180. encoding/csv cannot take its place: that drops the CR
+// of each CRLF in a cell, ends no line at a CR, refuses a space after a quote, and accepts 5" in a cell
+// only in a mode in which a quote that is not closed silently swallows the following rows.
 type records struct {
 	lines     *textio.Lines
 	separator string
+	maxBytes  int // of a record
 
-	line      int  // where the current record begins
-	bytes     int  // of the current record so far
-	isTrimmed bool // spaces were removed around a cell of the current record
+	// Of the current record:
+	line      int    // where it begins
+	bytes     int    // so far
+	end       string // its line end; that of the previous record if the file ends without one
+	isTrimmed bool   // spaces were removed around a cell
+	isQuoted  []bool // by cell
+}
+
+func newRecords(r io.Reader, name, separator string, maxBytes int) records {
+	return records{lines: textio.NewLines(r, name, maxBytes), separator: separator, maxBytes: maxBytes}
 }
 
 // next returns the cells of the next record, or io.EOF.
@@ -40,9 +55,14 @@ func (r *records) next() (cells []string, err error) {
 	r.line = r.lines.Number
 	r.bytes = len(rest)
 	r.isTrimmed = false
+	r.isQuoted = r.isQuoted[:0]
 	for hasMore := true; hasMore; {
+		if len(cells) == maxCells {
+			return nil, textio.Errorf(r.lines.Name, r.line, "the row has more than %d cells", maxCells)
+		}
 		var raw, cell string
-		if inner, isQuoted := strings.CutPrefix(strings.TrimLeftFunc(rest, r.isPadding), `"`); isQuoted {
+		inner, isQuoted := strings.CutPrefix(strings.TrimLeftFunc(rest, r.isPadding), `"`)
+		if isQuoted {
 			if cell, rest, err = r.unquote(inner, &end); err != nil {
 				return nil, err
 			}
@@ -57,8 +77,25 @@ func (r *records) next() (cells []string, err error) {
 			r.isTrimmed = r.isTrimmed || cell != raw
 		}
 		cells = append(cells, cell)
+		r.isQuoted = append(r.isQuoted, isQuoted)
+	}
+	r.end = cmp.Or(end, r.end)
+	if r.lines.Number > r.line {
+		r.restoreLineEnds(cells)
 	}
 	return cells, nil
+}
+
+// restoreLineEnds turns the line ends within cells into LF, if they are those of the file. Whoever saved it
+// with CRLF or CR has changed them too. Others belong to the text.
+func (r *records) restoreLineEnds(cells []string) {
+	if !strings.HasPrefix(r.end, "\r") {
+		return
+	}
+	toLF := strings.NewReplacer("\r\n", "\n", r.end, "\n")
+	for i := range cells {
+		cells[i] = toLF.Replace(cells[i])
+	}
 }
 
 func (r *records) isPadding(c rune) bool { return unicode.IsSpace(c) && string(c) != r.separator }
@@ -78,7 +115,7 @@ func (r *records) unquote(rest string, end *string) (cell, after string, err err
 			rest = after[1:]
 			continue
 		}
-		b.WriteString(strings.Replace(*end, "\r\n", "\n", 1))
+		b.WriteString(*end)
 		rest, *end, err = r.lines.Next()
 		r.bytes += len(rest) + 1
 		switch {
@@ -86,8 +123,8 @@ func (r *records) unquote(rest string, end *string) (cell, after string, err err
 			return "", "", textio.Errorf(r.lines.Name, r.line, "a quote is not closed before the file ends")
 		case err != nil:
 			return "", "", err
-		case r.bytes > maxRecordBytes:
-			return "", "", textio.Errorf(r.lines.Name, r.line, "a quote is not closed within %d bytes", maxRecordBytes)
+		case r.bytes > r.maxBytes:
+			return "", "", textio.Errorf(r.lines.Name, r.line, "a quote is not closed within %d bytes", r.maxBytes)
 		}
 	}
 }

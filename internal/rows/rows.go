@@ -3,6 +3,7 @@
 // each line is a JSON object with a key and its value.
 //
 // CSV and JSONLines read records, and know nothing of kv. FromCSV and FromExport make rows of them.
+// Table and TableWriter read and write the objects of any type as CSV with typed columns.
 // NewSpool reads and checks all rows before Import stores the first. Memory does not grow with the
 // file. A fault in a line is a *textio.Error, and docs/reference/files.md has the rules for users.
 package rows
@@ -35,8 +36,8 @@ type Exported struct {
 
 // FromExport returns the rows of an export file. name is the file name for error messages.
 func FromExport(r io.Reader, name string) iter.Seq2[Row, error] {
-	in := NewJSONLines(r, name)
-	return each(name, func() (row Row, err error) {
+	in := newJSONLines(r, name, maxKVObjectBytes)
+	return Checked(name, kinds.MaxValue, func() (row Row, err error) {
 		var x Exported
 		if row.Line, err = in.Next(&x); err != nil {
 			return row, err
@@ -52,7 +53,7 @@ func FromExport(r io.Reader, name string) iter.Seq2[Row, error] {
 // FromCSV returns the rows of a CSV file.
 func FromCSV(in *CSV) iter.Seq2[Row, error] {
 	fields := map[string]string{}
-	return each(in.lines.Name, func() (Row, error) {
+	return Checked(in.lines.Name, kinds.MaxValue, func() (Row, error) {
 		line, cells, err := in.Next()
 		if err != nil {
 			return Row{}, err
@@ -68,8 +69,9 @@ func FromCSV(in *CSV) iter.Seq2[Row, error] {
 	})
 }
 
-// each calls next until it returns io.EOF, and checks its rows. It stops after the first error.
-func each(name string, next func() (Row, error)) iter.Seq2[Row, error] {
+// Checked calls next until it returns io.EOF, and checks the sizes of its keys and values. It stops after
+// the first error. name is the file name for error messages.
+func Checked(name string, maxValue int, next func() (Row, error)) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		for {
 			row, err := next()
@@ -77,7 +79,7 @@ func each(name string, next func() (Row, error)) iter.Seq2[Row, error] {
 				return
 			}
 			if err == nil {
-				err = row.check(name)
+				err = row.check(name, maxValue)
 			}
 			if !yield(row, err) || err != nil {
 				return
@@ -87,14 +89,14 @@ func each(name string, next func() (Row, error)) iter.Seq2[Row, error] {
 }
 
 // check returns an error if the cluster would reject the row.
-func (r *Row) check(name string) error {
+func (r *Row) check(name string, maxValue int) error {
 	switch {
 	case r.Key == "":
 		return textio.Errorf(name, r.Line, "the key is empty")
 	case len(r.Key) > maxKey:
 		return textio.Errorf(name, r.Line, "the key has %d bytes; at most %d are allowed", len(r.Key), maxKey)
-	case len(r.Value) > kinds.MaxValue:
-		return textio.Errorf(name, r.Line, "the row has %d bytes; at most %d are allowed", len(r.Value), kinds.MaxValue)
+	case len(r.Value) > maxValue:
+		return textio.Errorf(name, r.Line, "the row has %d bytes; at most %d are allowed", len(r.Value), maxValue)
 	}
 	return nil
 }

@@ -3,18 +3,14 @@ package rows
 import (
 	"bytes"
 	"encoding/csv"
-	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"chainmail/cmd/cluster/demo/navaids"
-	"chainmail/internal/disk"
-	"chainmail/internal/textio"
 )
 
 // readCSV returns the rows of a file with the key column id and its notes, or its error.
@@ -62,7 +58,9 @@ func TestCSVAsPeopleSaveIt(t *testing.T) {
 
 func TestCSVKeepsOrRefuses(t *testing.T) {
 	for src, want := range map[string]string{
-		"id,b\n\" 1\",\"x\r\ny\rz \"\"\"\n": ` 1={"b":"x\ny\rz \"","id":" 1"}`,
+		"id,b\n\" 1\",\"x\r\ny\rz \"\"\"\n": ` 1={"b":"x\r\ny\rz \"","id":" 1"}`,
+		"id,b\r\n1,\"x\r\ny\rz\"":           `1={"b":"x\ny\rz","id":"1"}`,
+		"id,b\r1,\"x\ry\"\r":                `1={"b":"x\ny","id":"1"}`,
 		"id\tb\n1\t5\" disk\n":              `1={"b":"5\" disk","id":"1"}`,
 		",id\n0,a\n":                        `a={"":"0","id":"a"}`,
 		"id,\"a\nb\"\n1,2\n":                `1={"a\nb":"2","id":"1"}`,
@@ -73,23 +71,24 @@ func TestCSVKeepsOrRefuses(t *testing.T) {
 		"id,b\n1,2\n1,2\n":                  `1={"b":"2","id":"1"}`,
 		"\xff\xfei\x00d\x00\n\x00\xe4\x00":  `ä={"id":"ä"}`,
 
-		"id,b\n1,2\n2,\xff\n":     "f:3: the text is not valid UTF-8",
-		"id,b\xff\n1,2\n":         "f:1: the text is not valid UTF-8",
-		"i\x00d\x00\n\x00":        "f:1: the file is binary, or UTF-16",
-		"":                        "f has no header",
-		"a;b\n1;2\n":              `f:1: no column "id" in ["a" "b"]`,
-		"id:b\n":                  "the separator must be",
-		`{"key":1}`:               "leave out --key",
-		"a,b\n1,id\n2,x\n":        `f:1: no column "id" in ["a" "b"]; line 2 has one`,
-		"id,b,b\n1,2,3\n":         `f:1: column "b" occurs twice`,
-		"ID,Id\n1,2\n":            `f:1: column "id" occurs twice`,
-		"id,b\n\"x\ny\",2\n1\n":   "f:4: the row has too few cells",
-		"id,b,\n1,2,5\n":          `f:2: cell 3 has "5", but the header has no name for it`,
-		"id,b,c\n1,2,\n2,2,5,\n":  "f:3: the row has 4 cells, and line 2 has 3",
-		"id,b\n1,2\n1,\"3\n2,4\n": "f:3: a quote is not closed",
-		"id,b\n1,\"a\n2,\"b\"\n":  "f:2: cell 2 has text after its closing quote in line 3",
-		"id,b\n1,2\n3,4\n1 ,5\n":  `f:4: key "1" is already in line 2`,
-		"id,b\n,2\n":              "f:2: the key is empty",
+		"id,b\n1,2\n2,\xff\n":                  "f:3: the text is not valid UTF-8",
+		"id,b\xff\n1,2\n":                      "f:1: the text is not valid UTF-8",
+		"i\x00d\x00\n\x00":                     "f:1: the file is binary, or UTF-16",
+		"":                                     "f has no header",
+		"a;b\n1;2\n":                           `f:1: no column "id" in ["a" "b"]`,
+		"id:b\n":                               "the separator must be",
+		`{"key":1}`:                            "leave out --key",
+		"a,b\n1,id\n2,x\n":                     `f:1: no column "id" in ["a" "b"]; line 2 has one`,
+		"id,b,b\n1,2,3\n":                      `f:1: column "b" occurs twice`,
+		"ID,Id\n1,2\n":                         `f:1: column "id" occurs twice`,
+		"id,b\n\"x\ny\",2\n1\n":                "f:4: the row has too few cells",
+		"id,b,\n1,2,5\n":                       `f:2: cell 3 has "5", but the header has no name for it`,
+		"id,b,c\n1,2,\n2,2,5,\n":               "f:3: the row has 4 cells, and line 2 has 3",
+		"id,b\n1,2\n1,\"3\n2,4\n":              "f:3: a quote is not closed",
+		"id,b\n1,\"a\n2,\"b\"\n":               "f:2: cell 2 has text after its closing quote in line 3",
+		"id,b\n1,2\n3,4\n1 ,5\n":               `f:4: key "1" is already in line 2`,
+		"id\n" + strings.Repeat(",", maxCells): "f:2: the row has more than 262144 cells",
+		"id,b\n,2\n":                           "f:2: the key is empty",
 		"id,b\n" + strings.Repeat("k", 1025) + ",2\n":  "f:2: the key has 1025 bytes",
 		"id,b\nk," + strings.Repeat("v", 1<<20) + "\n": "f:2: the row has",
 	} {
@@ -165,16 +164,15 @@ func TestReadingStopsAtTheLimit(t *testing.T) {
 }
 
 func TestSpoolBeyondMemory(t *testing.T) {
-	list := make([]Row, 1500)
+	list := make([]Row, partitions*blockBytes/entryBytes) // about half of the partitions fill a block
 	for i := range list {
-		list[i] = Row{Line: i + 1, Key: fmt.Sprint(i), Value: bytes.Repeat([]byte{byte(i)}, 3000)}
+		list[i] = Row{Line: i + 1, Key: strconv.Itoa(i), Value: bytes.Repeat([]byte{byte(i)}, 50)}
 	}
-	dir := t.TempDir()
-	t.Setenv("TMPDIR", dir)
 	spool, err := NewSpool(Each(list), "f", func(int) {})
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer spool.Close()
 	n := 0
 	for row, err := range spool.Rows() {
 		if want := list[n]; err != nil || row.Line != want.Line || row.Key != want.Key || !bytes.Equal(row.Value, want.Value) {
@@ -182,17 +180,15 @@ func TestSpoolBeyondMemory(t *testing.T) {
 		}
 		n++
 	}
-	spool.Close()
-	if left, _ := os.ReadDir(dir); n != len(list) || len(left) > 0 {
-		t.Errorf("got %d rows and the files %v, want %d and none", n, left, len(list))
+	if n != len(list) {
+		t.Errorf("got %d rows, want %d", n, len(list))
 	}
-	_, err = NewSpool(Each(append(list, Row{Line: 1501, Key: "1450"})), "f", func(int) {})
-	if err == nil || !strings.Contains(err.Error(), `f:1501: key "1450" is already in line 1451`) {
-		t.Errorf("with a duplicate: got %v", err)
+	for i := range 100 {
+		list = append(list, Row{Line: len(list) + 1, Key: strconv.Itoa(1450 + i)})
 	}
-	t.Setenv("TMPDIR", filepath.Join(dir, "none"))
-	if _, err := NewSpool(Each(list), "f", func(int) {}); !errors.Is(err, disk.ErrScratch) {
-		t.Errorf("without a temporary directory: got %v", err)
+	_, err = NewSpool(Each(list), "f", func(int) {})
+	if err == nil || !strings.Contains(err.Error(), `f:65537: key "1450" is already in line 1451`) {
+		t.Errorf("with duplicates: got %v, want the first", err)
 	}
 }
 
@@ -216,7 +212,7 @@ func FuzzRecords(f *testing.F) {
 		w := csv.NewWriter(&file)
 		w.Comma = rune(separator[0])
 		w.WriteAll([][]string{want})
-		in := records{lines: textio.NewLines(&file, "f", maxRecordBytes), separator: separator}
+		in := newRecords(&file, "f", separator, maxKVRecordBytes)
 		if got, err := in.next(); !slices.Equal(got, want) {
 			t.Errorf("got %q, %v, want %q", got, err, want)
 		}

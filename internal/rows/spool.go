@@ -3,6 +3,7 @@ package rows
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"hash/maphash"
 	"io"
@@ -15,28 +16,25 @@ import (
 // Spool holds the rows of a file without errors. An import reads them from here, because a pipe cannot be
 // read twice, and a file may change.
 //
-// The storage has the rows, and then a hash table of their keys, with linear probing:
+// In the storage, a row is:
 //
-//	row:  line (8 bytes) | length of key (4) | length of value (4) | key | value
-//	slot: hash of key (8) | 1 + offset of its row (8); 0 if the slot is free
+//	line (8 bytes) | length of key (4) | length of value (4) | key | value
 type Spool struct {
 	storage disk.Scratch
 	count   int   // of the rows
 	bytes   int64 // of the rows
 }
 
-const (
-	rowHeadBytes = 16
-	slotBytes    = 16
-)
+const rowHeadBytes = 16
 
 // NewSpool reads all rows, and calls progress with their number so far. It fails at the first error of
 // list, or if a key has two different values. name is the file name for error messages.
 func NewSpool(list iter.Seq2[Row, error], name string, progress func(n int)) (*Spool, error) {
-	s := &Spool{}
-	err := s.write(list, progress)
+	s, keys := &Spool{}, &keyIndex{seed: maphash.MakeSeed()}
+	defer keys.storage.Close()
+	err := s.write(list, keys, progress)
 	if err == nil {
-		err = s.checkKeys(name)
+		err = s.checkKeys(keys, name)
 	}
 	if err != nil {
 		s.Close()
@@ -60,7 +58,7 @@ func (s *Spool) Rows() iter.Seq2[Row, error] {
 // Close frees the storage.
 func (s *Spool) Close() { s.storage.Close() }
 
-func (s *Spool) write(list iter.Seq2[Row, error], progress func(n int)) error {
+func (s *Spool) write(list iter.Seq2[Row, error], keys *keyIndex, progress func(n int)) error {
 	out := bufio.NewWriter(io.NewOffsetWriter(&s.storage, 0))
 	var b []byte
 	for row, err := range list {
@@ -72,6 +70,9 @@ func (s *Spool) write(list iter.Seq2[Row, error], progress func(n int)) error {
 		b = binary.BigEndian.AppendUint32(b, uint32(len(row.Value)))
 		b = append(append(b, row.Key...), row.Value...)
 		if _, err := out.Write(b); err != nil {
+			return err
+		}
+		if err := keys.add(row.Key, s.bytes); err != nil {
 			return err
 		}
 		s.count++
@@ -98,46 +99,18 @@ func readRow(r io.Reader) (Row, error) {
 
 // checkKeys returns an error for the first row that gives a key another value. Rows are stored
 // concurrently, so chance would decide between the two.
-func (s *Spool) checkKeys(name string) error {
-	seed, offset := maphash.MakeSeed(), int64(0)
-	for row, err := range s.Rows() {
-		if err != nil {
-			return err
+func (s *Spool) checkKeys(keys *keyIndex, name string) error {
+	var conflict error
+	conflictAt := s.bytes // the partitions come in a random order, and the message must not
+	err := keys.eachRepeat(func(firstAt, laterAt int64) (bool, error) {
+		first, errFirst := readRow(s.from(firstAt))
+		later, errLater := readRow(s.from(laterAt))
+		if first.Key == later.Key && !bytes.Equal(first.Value, later.Value) && laterAt < conflictAt {
+			conflictAt = laterAt
+			conflict = textio.Errorf(name, later.Line, "key %q is already in line %d, with another value; keep one of them",
+				later.Key, first.Line)
 		}
-		first, err := s.findOrAdd(row, maphash.String(seed, row.Key), offset)
-		if err != nil {
-			return err
-		}
-		if !bytes.Equal(first.Value, row.Value) {
-			return textio.Errorf(name, row.Line, "key %q is already in line %d, with another value; keep one of them",
-				row.Key, first.Line)
-		}
-		offset += int64(rowHeadBytes + len(row.Key) + len(row.Value))
-	}
-	return nil
-}
-
-// findOrAdd returns the first row with the key of row, which is at offset.
-func (s *Spool) findOrAdd(row Row, hash uint64, offset int64) (Row, error) {
-	var slot [slotBytes]byte
-	slots := 2 * uint64(s.count) // half stay free, so that a search is short
-	for i := hash % slots; ; i = (i + 1) % slots {
-		at := s.bytes + int64(i)*slotBytes
-		if _, err := s.storage.ReadAt(slot[:], at); err != nil {
-			return Row{}, err
-		}
-		other := int64(binary.BigEndian.Uint64(slot[8:])) - 1
-		if other < 0 {
-			binary.BigEndian.PutUint64(slot[:], hash)
-			binary.BigEndian.PutUint64(slot[8:], uint64(offset+1))
-			_, err := s.storage.WriteAt(slot[:], at)
-			return row, err
-		}
-		if binary.BigEndian.Uint64(slot[:]) != hash {
-			continue
-		}
-		if first, err := readRow(s.from(other)); err != nil || first.Key == row.Key {
-			return first, err
-		}
-	}
+		return first.Key == later.Key, cmp.Or(errFirst, errLater)
+	})
+	return cmp.Or(err, conflict)
 }

@@ -149,3 +149,32 @@ func TestRequiredFields(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+type level uint8
+
+func (level) MarshalText() ([]byte, error) { return []byte("low"), nil }
+
+func TestColumnsOf(t *testing.T) {
+	type Optional struct{ Maybe *int }
+	type more struct {
+		*Optional
+		Omitted *bool `json:",omitempty"`
+		Twice   **int
+		Levels  []level
+	}
+	for typ, want := range map[reflect.Type]string{
+		reflect.TypeFor[all](): "deep:integer named:json Hidden:text count:integer Price:number Quoted:text Data:text? " +
+			"Pair:json Notes:json At:time? Any:json Raw:json Address:text Big:json Wait:integer ",
+		reflect.TypeFor[more]():           "Maybe:json Omitted:boolean Twice:json Levels:json ",
+		reflect.TypeFor[time.Time]():      "",
+		reflect.TypeFor[map[string]int](): "",
+	} {
+		got := ""
+		for _, c := range ColumnsOf(typ) {
+			got += c.Name + ":" + string(c.Kind) + map[bool]string{true: "? ", false: " "}[c.IsNullable]
+		}
+		if got != want {
+			t.Errorf("%s: got %s, want %s", typ, got, want)
+		}
+	}
+}

@@ -1,0 +1,51 @@
+package rows
+
+import (
+	"slices"
+	"strings"
+
+	"chainmail/internal/actors/schema"
+)
+
+// Layout maps the objects of a JSON Lines file to the rows of a typed CSV file. Each member of an object
+// has a column with its name after an underscore, except that "state" has one for each of its fields:
+//
+//	{"key":"ann","expires":"2027-01-01T00:00:00Z","state":{"age":7,"tags":["a"]}}
+//
+//	_key,_expires,age,tags
+//	ann,2027-01-01T00:00:00Z,7,"[""a""]"
+//
+// An empty cell is an absent member, or null in a nullable column. The cell "" is the empty string. No row
+// can be taken for a repeat of the header, because "_expires" is no time.
+type Layout struct {
+	Extra []schema.Column // the members beside "key", "expires" and "state"
+	State []schema.Column // without any, or if a name is taken, the column _state has the whole state
+}
+
+// keyColumn has the keys in the files that TableWriter writes.
+const keyColumn = "_key"
+
+// column is a column of a typed CSV file.
+type column struct {
+	schema.Column
+	header    string
+	isInState bool
+}
+
+// columns returns the columns of l. The first is that of the keys, and those of the state are last.
+func (l Layout) columns() (all []column) {
+	outer := []schema.Column{{Name: "key", Kind: schema.Text}, {Name: "expires", Kind: schema.Time}}
+	for _, c := range append(outer, l.Extra...) {
+		all = append(all, column{Column: c, header: "_" + c.Name})
+	}
+	isTaken := func(field schema.Column) bool {
+		return slices.ContainsFunc(all, func(c column) bool { return c.header == strings.TrimSpace(field.Name) })
+	}
+	if len(l.State) == 0 || slices.ContainsFunc(l.State, isTaken) {
+		return append(all, column{Column: schema.Column{Name: "state", Kind: schema.JSON}, header: "_state"})
+	}
+	for _, c := range l.State {
+		all = append(all, column{Column: c, header: c.Name, isInState: true})
+	}
+	return all
+}

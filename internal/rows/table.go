@@ -1,0 +1,185 @@
+package rows
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"chainmail/internal/actors/codec"
+	"chainmail/internal/actors/schema"
+	"chainmail/internal/disk"
+	"chainmail/internal/textio"
+)
+
+// Table reads a typed CSV file as JSON objects; see Layout. It reads the file twice, because the last row
+// may be the one that shows what 1.234 or 01/02/2024 means in the first.
+type Table struct {
+	storage      disk.Scratch // a copy of the file
+	in           *CSV         // the current pass
+	fields       []*field
+	isStateSplit bool // the layout has a column for each field of the state
+	notes        []string
+}
+
+// NewTable reads and checks all of r, and calls progress with the number of rows so far. name is the file
+// name for error messages. key names the key column, and is "" for a file of TableWriter. That column also
+// fills the field of its name, if the state has one. The caller must call Close.
+func NewTable(r io.Reader, name, key string, l Layout, progress func(n int)) (*Table, error) {
+	t := &Table{}
+	key = cmp.Or(key, keyColumn)
+	copied := io.NewOffsetWriter(&t.storage, 0)
+	err := t.open(io.TeeReader(r, copied), name, key)
+	if err == nil {
+		err = t.check(l, progress)
+	}
+	if err == nil {
+		size, _ := copied.Seek(0, io.SeekCurrent) // cannot fail
+		err = t.open(io.NewSectionReader(&t.storage, 0, size), name, key)
+	}
+	if err != nil {
+		t.Close()
+		return nil, err
+	}
+	return t, nil
+}
+
+// Next is like JSONLines.Next, for the object of the next row.
+func (t *Table) Next(v any) (line int, err error) {
+	line, cells, err := t.in.Next()
+	if err != nil {
+		return line, err
+	}
+	var outer, state []string
+	hasState := false
+	for _, f := range t.fields {
+		value := ""
+		if text, isFilled := t.textOf(f, cells); isFilled {
+			r, _ := readCell(f.Kind, text) // check has seen no error
+			value = r[f.convention()]
+			hasState = hasState || f.isInState
+		} else if f.IsNullable {
+			value = "null"
+		}
+		switch {
+		case value == "":
+		case f.isInState:
+			state = append(state, f.quotedName+":"+value)
+		default:
+			outer = append(outer, f.quotedName+":"+value)
+		}
+	}
+	if hasState {
+		outer = append(outer, `"state":{`+strings.Join(state, ",")+"}")
+	} else if t.isStateSplit {
+		outer = append(outer, `"state":{}`)
+	}
+	if err := codec.ReadJSON([]byte("{"+strings.Join(outer, ",")+"}"), v); err != nil {
+		return line, textio.Errorf(t.in.lines.Name, line, "%w", err)
+	}
+	return line, nil
+}
+
+// Notes says what was skipped, changed or assumed in the whole file, for the user.
+func (t *Table) Notes() []string { return t.notes }
+
+// Close frees the storage.
+func (t *Table) Close() { t.storage.Close() }
+
+// open begins a pass over the file.
+func (t *Table) open(r io.Reader, name, key string) (err error) {
+	t.in, err = openCSV(r, name, key, MaxRecordBytes)
+	return err
+}
+
+// check is the first pass. It finds the field and the convention of each column.
+func (t *Table) check(l Layout, progress func(n int)) error {
+	name := t.in.lines.Name
+	if err := t.matchColumns(l.columns()); err != nil {
+		return textio.Errorf(name, t.in.line, "%w", err)
+	}
+	for n := 1; ; n++ {
+		line, cells, err := t.in.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		for _, f := range t.fields {
+			if text, isFilled := t.textOf(f, cells); isFilled {
+				if err := f.observe(sample{line, text}, t.in.separator); err != nil {
+					return textio.Errorf(name, line, "%w", err)
+				}
+			}
+		}
+		progress(n)
+	}
+	for _, f := range t.fields {
+		if err := f.checkSettled(); err != nil {
+			return textio.Errorf(name, f.ambiguous.line, "%w", err)
+		}
+		t.notes = append(t.notes, f.notes()...)
+	}
+	t.notes = append(t.in.Notes(), t.notes...)
+	return nil
+}
+
+// matchColumns sets the fields from the header.
+func (t *Table) matchColumns(columns []column) error {
+	t.isStateSplit = columns[len(columns)-1].isInState
+	t.fields = []*field{newField(columns[0], t.in.Key)}
+	columns = columns[1:]
+	for at, header := range t.in.Columns {
+		header = t.unescape(header)
+		i := slices.IndexFunc(columns, func(c column) bool { return c.header == header })
+		if i < 0 {
+			i = slices.IndexFunc(columns, func(c column) bool { return isSameName(c.header, header) })
+		}
+		switch {
+		case at == t.in.Key && (i < 0 || t.isExport()):
+		case header == "":
+			t.notes = append(t.notes, "the column without a name is skipped")
+		case i < 0:
+			var known []string
+			for _, c := range columns {
+				known = append(known, c.header)
+			}
+			return fmt.Errorf("column %.100q is no field of the type; rename or delete it; the columns may be %q", header, known)
+		case slices.ContainsFunc(t.fields, func(f *field) bool { return f.column == columns[i] }):
+			return fmt.Errorf("two columns are for %q; delete one", columns[i].header)
+		default:
+			t.fields = append(t.fields, newField(columns[i], at))
+		}
+	}
+	return nil
+}
+
+// noValue is what R, spreadsheets and databases write for a missing number or date.
+var noValue = []string{"NA", "N/A", "#N/A", "n/a", "NULL", "null", `\N`}
+
+// textOf returns the text for f in the current row, and reports whether it has any.
+func (t *Table) textOf(f *field, cells []string) (text string, isFilled bool) {
+	text = t.unescape(cells[f.at])
+	if f.Kind == schema.Text {
+		return text, text != "" || t.in.isQuoted[t.in.positions[f.at]]
+	}
+	trimmed := strings.TrimSpace(text)
+	if f.Kind != schema.JSON && slices.Contains(noValue, trimmed) {
+		f.valueless.add(t.in.line)
+		return "", false
+	}
+	return text, trimmed != ""
+}
+
+// isExport reports whether TableWriter has written the file. In others, each apostrophe is the user's.
+func (t *Table) isExport() bool { return isSameName(t.in.Columns[t.in.Key], keyColumn) }
+
+func (t *Table) unescape(cell string) string {
+	if strings.Contains(cell, "'") && t.isExport() {
+		return unescapeFormulas(cell)
+	}
+	return cell
+}
