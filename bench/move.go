@@ -99,7 +99,7 @@ func partRestart(keys int, dir string) (values, error) {
 	return values{"reads": used.RecordsRead / float64(keys), "processor": us(used.Processor) / float64(keys)}, err
 }
 
-// partSnapshot saves a snapshot, changes a thousandth of the keys, and saves an incremental one.
+// partSnapshot saves a full snapshot and an incremental one, changes a thousandth of the keys, and saves another.
 func partSnapshot(keys int, dir string) (values, error) {
 	a, err := startLoadedAgents(keys, dir, "", founders)
 	if err != nil {
@@ -114,12 +114,19 @@ func partSnapshot(keys int, dir string) (values, error) {
 	if err != nil {
 		return nil, err
 	}
+	same, err := a.measure("save-unchanged", func() error { return a.run("snapshot", "save", file+"1", "--since", file) })
+	fullFile, errFull := os.Stat(file)
+	sameFile, errSame := os.Stat(file + "1")
+	if err := cmp.Or(err, errFull, errSame); err != nil {
+		return nil, err
+	}
 	if err := inParallel(loaders, keys/1000, func(i int) error { return a.put("m1", key(i)) }); err != nil {
 		return nil, err
 	}
-	next, err := a.measure("save-since", func() error { return a.run("snapshot", "save", file+"2", "--since", file) })
+	next, err := a.measure("save-since", func() error { return a.run("snapshot", "save", file+"2", "--since", file+"1") })
 	n := float64(keys)
-	return values{"reads": full.RecordsRead / n, "processor": us(full.Processor) / n, "since": next.RecordsRead / n}, err
+	return values{"reads": full.RecordsRead / n, "processor": us(full.Processor) / n, "since": next.RecordsRead / n,
+		"unchanged": us(same.Processor) / n, "bytes": float64(fullFile.Size()), "unchanged-bytes": float64(sameFile.Size())}, err
 }
 
 // partRestore imports keys into an empty cluster, and restores its snapshot in another one.

@@ -270,7 +270,7 @@ func (c commandCaller) restore(keys []snapshot.Key) (int, error) {
 	var file bytes.Buffer
 	w := snapshot.NewWriter(&file, snapshot.Head{ID: keys[0].Key, SavedTypes: []string{keys[0].Type}}, nil)
 	page := snapshot.Page{SnapshotPage: raw.SnapshotPage{Keys: keys}}
-	if err := cmp.Or(w.Write(&page, func(snapshot.Key) {}), w.Close()); err != nil {
+	if err := cmp.Or(w.Write(&page), w.Close()); err != nil {
 		return 0, err
 	}
 	if err := os.WriteFile(c.snapshotFile(), file.Bytes(), 0o600); err != nil {

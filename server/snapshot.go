@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -22,9 +21,7 @@ import (
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/api"
-	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
-	"chainmail/internal/upgrade"
 )
 
 func snapshotCmd(c *cli) *cobra.Command {
@@ -88,11 +85,12 @@ func (x *content) flaw() error {
 
 const uncoordinatedRisk = "durable messages may be lost or run again, and so may calls with an idempotency key"
 
-func (c *cli) printContent(x *content) error {
+// printContent prints x. aboutBase says whether the keys of its base are counted.
+func (c *cli) printContent(x *content, aboutBase string) error {
 	return c.Print(x, func(w io.Writer) {
 		fmt.Fprintf(w, "snapshot %s of cluster %s, begun %s", x.ID, dash(x.Cluster), x.Began.Format(time.RFC3339))
 		if x.Base != nil {
-			fmt.Fprintf(w, ", based on %s, whose keys are included below", x.Base.File)
+			fmt.Fprintf(w, ", based on %s, whose keys are %s below", oneLine(x.Base.File), aboutBase)
 		}
 		if x.ClusterVersion != 0 {
 			fmt.Fprintf(w, "\ncluster version %d, saved by Chainmail %s", x.ClusterVersion, oneLine(x.Chainmail))
@@ -110,7 +108,7 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 	overwrite := cmd.Flags().Bool("overwrite", false, "replace the file if it exists")
 	only := cmd.Flags().StringSlice("type", nil, "only keys of this type; may be repeated")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		head := snapshot.Head{ID: coordinator.NewKey(), Began: time.Now().UTC(), Chainmail: Version}
+		s := saveCommand{cli: c, options: snapshot.SaveOptions{ID: coordinator.NewKey(), Chainmail: Version, Only: *only}}
 		isStream := args[0] == stdio
 		if isStream && c.isTerminal {
 			return usage("a snapshot is not text; redirect standard output, or name a file")
@@ -118,11 +116,10 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 		if isStream {
 			signal.Ignore(syscall.SIGPIPE) // if the reader fails, the cluster must still learn that the snapshot has ended
 		}
-		var base *snapshot.Chain
 		if *since != "" {
 			*since = followLink(*since)
-			var err error
-			if base, err = snapshot.Open(*since); err != nil {
+			base, err := snapshot.Open(*since)
+			if err != nil {
 				return fail(exitUsage, "name a snapshot that verify accepts", "%w", err)
 			}
 			defer base.Close()
@@ -130,20 +127,24 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 			if old, _ := filepath.Split(filepath.Clean(*since)); old != dir && !isStream {
 				return usage("%s and %s must be in one folder, because a restore needs both", *since, args[0])
 			}
-			if base.Reads(file) {
+			s.baseFiles = base.Files()
+			if slices.Contains(s.baseFiles, file) {
 				return usage("%s cannot be replaced, because a restore of the new snapshot needs it; name another file", args[0])
 			}
-			head.Base = &snapshot.Base{ID: base.ID, File: filepath.Base(*since)}
+			s.options.BaseFile = filepath.Base(*since)
+			if s.options.Base, err = base.Index(); err != nil {
+				return badSnapshot(err)
+			}
 		}
 		// An empty file holds no snapshot. replaceFile refuses anything that is not a regular file.
-		if s, err := os.Stat(args[0]); err == nil && s.Mode().IsRegular() && s.Size() > 0 && !*overwrite && !isStream {
+		if old, err := os.Stat(args[0]); err == nil && old.Mode().IsRegular() && old.Size() > 0 && !*overwrite && !isStream {
 			return usage("%s exists, and later snapshots may need it; name another file, or add --overwrite", args[0])
 		}
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			s.client = cl
 			for {
-				s := saver{cli: c, client: cl, base: base, only: *only}
-				err := s.save(ctx, args[0], head)
-				if !errors.Is(err, errFinalized) {
+				err := s.save(ctx, args[0])
+				if !errors.Is(err, snapshot.ErrFinalized) {
 					return err
 				}
 				if isStream {
@@ -180,18 +181,15 @@ func (c *cli) placement(ctx context.Context, cl *api.Client) (membership.Placeme
 	return api.GetPlacement.Call(ctx, cl, nil)
 }
 
-// saver reads the keys of a cluster and writes them to a snapshot file, for "snapshot save".
-type saver struct {
+// saveCommand is one run of "snapshot save", and the snapshot.Source of its saver.
+type saveCommand struct {
 	*cli
-	client  *api.Client
-	base    *snapshot.Chain // base of an incremental snapshot; nil for a full snapshot
-	only    []string        // the types to save; empty for all
-	content *content
-	running api.SnapshotRef
+	client    *api.Client
+	options   snapshot.SaveOptions
+	baseFiles []string // the names of the base and of the files that it needs
+	saver     *snapshot.Saver
+	running   api.SnapshotRef
 }
-
-// errFinalized means that the cluster version has risen since the header was written.
-var errFinalized = errors.New("an upgrade was finalized during the save")
 
 // currentPlacement lets the member catch up with the leader first. One that has just started or is
 // partitioned may not know all actor types, or the cluster version. A missing leader is not an
@@ -212,33 +210,43 @@ func (c *cli) currentPlacement(ctx context.Context, cl *api.Client) (membership.
 const uncoordinatedSuffix = ".uncoordinated"
 
 // save writes a snapshot to path, and prints its content.
-func (s *saver) save(ctx context.Context, path string, head snapshot.Head) error {
-	if err := s.describeCluster(ctx, &head); err != nil {
+func (s *saveCommand) save(ctx context.Context, path string) (err error) {
+	if s.saver, err = s.newSaver(ctx); err != nil {
 		return err
 	}
 	if err := s.begin(ctx); err != nil {
 		return err
 	}
 	defer s.end(ctx)
-	head.Uncoordinated = s.running.Snapshot == 0
-	if head.Uncoordinated && path == stdio { // a stream has no name that could warn of it
+	isUncoordinated := s.running.Snapshot == 0
+	if isUncoordinated && path == stdio { // a stream has no name that could warn of it
 		return fail(exitNoLeader, "name a file to rescue the keys, or see: cluster status", "nothing was saved, because there is no leader")
 	}
 	file := path
-	if head.Uncoordinated {
+	if isUncoordinated {
 		file = s.rescuePath(path)
 	}
 	s.client.FailFast = false // from now on, wait for members that restart
 	s.client.IsBulk = true
-	s.content = &content{File: file, Head: head, Types: []typeContent{}}
-	if err := s.writeOutput(file, func(w io.Writer) error { return s.write(ctx, w, head) }); err != nil {
+	x := &content{File: file, Types: []typeContent{}}
+	s.saver.Count = x.add
+	s.saver.Progress = func(keys, percent int) { s.progress("%d keys so far, about %d%%", keys, percent) }
+	err = s.writeOutput(file, func(w io.Writer) error {
+		_, err := s.saver.Save(ctx, s, s.running.Snapshot, w)
+		if errors.Is(err, snapshot.ErrDamaged) { // the base
+			return badSnapshot(err)
+		}
+		return err
+	})
+	if err != nil {
 		return err
 	}
+	x.Head = s.saver.Head
 	summary := *s.cli
 	if file == stdio {
 		summary.stdout = s.stderr
 	}
-	if err := summary.printContent(s.content); err != nil || !head.Uncoordinated {
+	if err := summary.printContent(x, "not included"); err != nil || !isUncoordinated {
 		return err
 	}
 	return fail(exitNoLeader, "save again when there is a leader; see: cluster status",
@@ -246,91 +254,63 @@ func (s *saver) save(ctx context.Context, path string, head snapshot.Head) error
 }
 
 // rescuePath returns where to save a snapshot without a leader. That is neither path nor a file of the base.
-func (s *saver) rescuePath(path string) string {
+func (s *saveCommand) rescuePath(path string) string {
 	path += uncoordinatedSuffix
-	for s.base != nil && s.base.Reads(filepath.Base(path)) {
+	for slices.Contains(s.baseFiles, filepath.Base(path)) {
 		path += uncoordinatedSuffix
 	}
 	return path
 }
 
-// describeCluster adds to head the cluster, and the types to save.
-func (s *saver) describeCluster(ctx context.Context, head *snapshot.Head) error {
-	p, err := s.currentPlacement(ctx, s.client)
+func (s *saveCommand) newSaver(ctx context.Context) (*snapshot.Saver, error) {
+	p, err := s.CurrentPlacement(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if p.ClusterID == "" {
-		return fail(exitNoLeader, "set --http-addr to members of the cluster",
+		return nil, fail(exitNoLeader, "set --http-addr to members of the cluster",
 			"nothing was saved, because the asked member knows no cluster")
 	}
-	head.ClusterVersion = p.Cluster()
-	if err := s.checkVersion(*head); err != nil {
-		return err
-	}
-	// The placement does not list protocol.OutcomeType, which may have records of any type.
 	isUnlisted := func(typ string) bool { return typ == protocol.OutcomeType }
-	types, err := clusterTypes(p.Replicas, slices.DeleteFunc(slices.Clone(s.only), isUnlisted)...)
-	if err != nil {
-		return err
+	if _, err := clusterTypes(p.Replicas, slices.DeleteFunc(slices.Clone(s.options.Only), isUnlisted)...); err != nil {
+		return nil, err
 	}
-	if len(s.only) > 0 {
-		isOther := func(typ string) bool {
-			return !slices.Contains(s.only, strings.TrimSuffix(typ, protocol.SegmentSuffix))
-		}
-		types = append(slices.DeleteFunc(types, isOther), s.only...) // with the segments of their logs
-	}
-	head.SavedTypes = slices.Compact(slices.Sorted(slices.Values(append(types, protocol.OutcomeType))))
-	head.Cluster = p.ClusterID
-	head.Version = p.Version
-	for _, m := range p.Base {
-		head.Members = append(head.Members, m.ID)
-	}
-	return nil
-}
-
-// write writes the snapshot to f. It returns errFinalized if head is no longer true.
-func (s *saver) write(ctx context.Context, f io.Writer, head snapshot.Head) error {
-	err := s.saveKeys(ctx, f, head)
-	if why, ok := errors.AsType[*api.Problem](err); ok && why.Code == "cluster-version" {
-		return errFinalized
-	}
-	if err != nil {
-		return err
-	}
-	// The member that has sent the last pages may have lagged behind their owners.
-	p, err := s.currentPlacement(ctx, s.client)
-	if err == nil && p.Cluster() > head.ClusterVersion {
-		return errFinalized
-	}
-	return err
-}
-
-// checkVersion returns an error unless this binary can write a file with the header h.
-func (s *saver) checkVersion(h snapshot.Head) error {
+	saver, err := snapshot.NewSaver(p, s.options)
 	switch {
-	case !upgrade.Supported().Has(h.ClusterVersion):
-		return fail(exitFailed, "use the binary that the members run",
-			"nothing was saved, because the cluster has version %d, and this binary supports %s",
-			h.ClusterVersion, upgrade.Supported())
-	case s.base != nil && s.base.PageVersion() != h.ClusterVersion:
-		return fail(exitUsage, "save a full snapshot, without --since",
-			"%s has pages of cluster version %d, and the cluster has version %d",
-			h.Base.File, s.base.PageVersion(), h.ClusterVersion)
+	case errors.Is(err, snapshot.ErrBaseVersion):
+		return nil, fail(exitUsage, "save a full snapshot, without --since", "%w", err)
+	case err != nil:
+		return nil, fail(exitFailed, "use the binary that the members run", "nothing was saved, because %w", err)
 	}
-	return nil
+	return saver, nil
+}
+
+// CurrentPlacement implements snapshot.Source.
+func (s *saveCommand) CurrentPlacement(ctx context.Context) (membership.Placement, error) {
+	return s.currentPlacement(ctx, s.client)
+}
+
+// ReadChanges implements snapshot.Source.
+func (s *saveCommand) ReadChanges(ctx context.Context, q snapshot.Query) (snapshot.Page, error) {
+	page, err := s.client.Snapshot(ctx, q, s.saver.Head.ClusterVersion)
+	if why, ok := errors.AsType[*api.Problem](err); ok && why.Code == "cluster-version" {
+		return page, snapshot.ErrFinalized
+	}
+	page.Keys = slices.DeleteFunc(page.Keys, s.isOfOtherType)
+	return page, err
 }
 
 // isOfOtherType reports whether k is a record of an actor whose type is not saved.
-func (s *saver) isOfOtherType(k snapshot.Key) bool {
+func (s *saveCommand) isOfOtherType(k snapshot.Key) bool {
 	isOf := func(typ string) bool { return typ != protocol.OutcomeType && isSelected(k, []string{typ}) }
-	isAllWanted := len(s.only) == 0 || len(s.content.SavedTypes) == 1
-	return k.Type == protocol.OutcomeType && !isAllWanted && !isOfAnyActor(k) && !slices.ContainsFunc(s.only, isOf)
+	only := s.options.Only
+	isAllWanted := len(only) == 0 || len(s.saver.Head.SavedTypes) == 1
+	return k.Type == protocol.OutcomeType && !isAllWanted && !isOfAnyActor(k) && !slices.ContainsFunc(only, isOf)
 }
 
 // begin tells the cluster that a snapshot starts, so that the saved keys agree on durable
 // messages. Without a leader it gets no snapshot ID, and returns no error.
-func (s *saver) begin(ctx context.Context) error {
+func (s *saveCommand) begin(ctx context.Context) error {
 	ctx, done := context.WithTimeout(ctx, s.timeout)
 	defer done()
 	var err error
@@ -343,7 +323,7 @@ func (s *saver) begin(ctx context.Context) error {
 
 // end tells the cluster that the snapshot is over, so that it frees the data kept for it. It works
 // even after an interrupt. If it fails, the leader ends the snapshot a day later.
-func (s *saver) end(ctx context.Context) {
+func (s *saveCommand) end(ctx context.Context) {
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), s.timeout)
 	defer done()
 	if s.running.Snapshot == 0 {
@@ -351,43 +331,6 @@ func (s *saver) end(ctx context.Context) {
 	}
 	if _, err := api.EndSnapshot.Call(ctx, s.client, s.running); err != nil {
 		s.say("warning: the cluster still keeps data for this snapshot: %v; to free it, run: cluster snapshot abort", err)
-	}
-}
-
-func (s *saver) saveKeys(ctx context.Context, f io.Writer, head snapshot.Head) (err error) {
-	var known []snapshot.Fingerprint
-	if s.base != nil {
-		if known, err = s.base.Fingerprints(head); err != nil {
-			return badSnapshot(err)
-		}
-	}
-	keys := 0
-	count := func(k snapshot.Key) {
-		keys++
-		s.content.add(k)
-	}
-	w := snapshot.NewWriter(f, head, s.base)
-	q := raw.SnapshotQuery{Snapshot: s.running.Snapshot, Types: head.SavedTypes}
-	for {
-		page, err := s.client.Snapshot(ctx, snapshot.NewQuery(q, known), head.ClusterVersion)
-		if err != nil {
-			return err
-		}
-		page.Keys = slices.DeleteFunc(page.Keys, s.isOfOtherType)
-		switch err := w.Write(&page, count); {
-		case errors.Is(err, snapshot.ErrDamaged) || errors.Is(err, snapshot.ErrShort): // the base
-			return badSnapshot(err)
-		case err != nil:
-			return err
-		case !page.More:
-			return w.Close()
-		case snapshot.PositionAt(page.Next).Compare(snapshot.PositionAt(q.From)) <= 0:
-			// The loop would ask for the same page forever.
-			return fail(exitFailed, "cluster members", "a member's page does not advance beyond token %016x",
-				q.From.Token)
-		}
-		q.From = page.Next
-		s.progress("%d keys so far, about %d%%", keys, q.From.Token/(math.MaxUint64/100))
 	}
 }
 
@@ -420,7 +363,7 @@ func snapshotVerifyCmd(c *cli) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := c.printContent(x); err != nil {
+		if err := c.printContent(x, "included"); err != nil {
 			return err
 		}
 		return x.flaw()

@@ -68,7 +68,8 @@ func TestSnapshotCommands(t *testing.T) {
 	step(to, exitOK, "2", "kv", "get", "b")
 
 	other := filepath.Join(dir, "other.snap") // its base is of another cluster
-	step(to, exitOK, "kv       3", "snapshot", "save", other, "--since", more)
+	step(to, exitOK, "kv    1", "snapshot", "save", other, "--since", more)
+	step(to, exitOK, "kv       3", "snapshot", "verify", other)
 	step(to, exitOK, "4 keys had the same state", "snapshot", "restore", other)
 
 	if err := os.Truncate(full, 100); err != nil {

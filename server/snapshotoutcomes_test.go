@@ -90,7 +90,7 @@ func TestSnapshotWithoutItsRecordsIsNoSuccess(t *testing.T) {
 			w := snapshot.NewWriter(f, snapshot.Head{ID: "id", SavedTypes: []string{"kv"}}, nil)
 			page := snapshot.Page{}
 			page.Keys = []snapshot.Key{{Type: "kv", Key: "k", Pages: pages}}
-			return errors.Join(w.Write(&page, func(snapshot.Key) {}), w.Close())
+			return errors.Join(w.Write(&page), w.Close())
 		})
 		if err != nil {
 			t.Fatal(err)

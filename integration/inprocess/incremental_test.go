@@ -16,6 +16,7 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator/membership"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
@@ -29,7 +30,19 @@ type snapshotSeries struct {
 	dir   string
 	types []string
 	limit int
-	last  *snapshot.Base
+	last  string // the name of the newest file
+	sent  int    // the keys that the member has sent for it
+}
+
+func (s *snapshotSeries) CurrentPlacement(context.Context) (membership.Placement, error) {
+	return *member.Of(s.Node(0)).Coordinator.Placement(), nil
+}
+
+func (s *snapshotSeries) ReadChanges(ctx context.Context, q snapshot.Query) (snapshot.Page, error) {
+	q.Limit = s.limit
+	page, err := member.Of(s.Node(0)).Scanner.ReadChanges(ctx, q)
+	s.sent += len(page.Keys)
+	return page, err
 }
 
 // listed returns what a snapshot must have now, from the listings by name.
@@ -50,32 +63,24 @@ func (s *snapshotSeries) listed() (keys []snapshot.Key) {
 
 // save returns the keys of a new snapshot, and how many of them the member has sent.
 func (s *snapshotSeries) save(name string, id uint64) (keys []snapshot.Key, sent int) {
-	head := snapshot.Head{ID: name, SavedTypes: s.types, Base: s.last}
-	var base *snapshot.Chain
-	var known []snapshot.Fingerprint
-	if s.last != nil {
-		base = must(snapshot.Open(filepath.Join(s.dir, s.last.File)))
+	o := snapshot.SaveOptions{ID: name, Only: s.types, BaseFile: s.last}
+	if s.last != "" {
+		base := must(snapshot.Open(filepath.Join(s.dir, s.last)))
 		defer base.Close()
-		known = must(base.Fingerprints(head))
+		o.Base = must(base.Index())
 	}
+	s.sent = 0
 	var file bytes.Buffer
-	w := snapshot.NewWriter(&file, head, base)
-	for q, more := (raw.SnapshotQuery{Snapshot: id, Types: s.types, Limit: s.limit}), true; more; {
-		page := must(member.Of(s.Node(0)).Scanner.ReadChanges(s.t.Context(), snapshot.NewQuery(q, known)))
-		must(0, w.Write(&page, func(snapshot.Key) {}))
-		sent += len(page.Keys)
-		q.From = page.Next
-		more = page.More
-	}
-	must(0, w.Close())
+	saver := must(snapshot.NewSaver(must(s.CurrentPlacement(s.t.Context())), o))
+	must(saver.Save(s.t.Context(), s, id, &file))
 	must(0, os.WriteFile(filepath.Join(s.dir, name), file.Bytes(), 0o600))
-	s.last = &snapshot.Base{ID: name, File: name}
+	s.last = name
 	chain := must(snapshot.Open(filepath.Join(s.dir, name)))
 	defer chain.Close()
 	for k, err := range chain.Keys() {
 		keys = append(keys, must(k, err))
 	}
-	return keys, sent
+	return keys, s.sent
 }
 
 // check saves a snapshot of an idle cluster, and compares it with the listings.
@@ -87,6 +92,17 @@ func (s *snapshotSeries) check(name string, maxSent int) {
 	}
 	if sent > maxSent {
 		s.t.Errorf("%s: got %d keys from the member, want at most %d", name, sent, maxSent)
+	}
+}
+
+// checkUnchanged is like check, and also wants a file without keys.
+func (s *snapshotSeries) checkUnchanged(name string, maxSent int) {
+	s.t.Helper()
+	s.check(name, maxSent)
+	chain := must(snapshot.Open(filepath.Join(s.dir, name)))
+	defer chain.Close()
+	if chain.End.Keys > 0 || chain.Bytes >= 64<<10 {
+		s.t.Errorf("%s: got %d keys in %d bytes, want none in less than 64 KiB", name, chain.End.Keys, chain.Bytes)
 	}
 }
 
@@ -129,7 +145,13 @@ func TestIncrementalSnapshots(t *testing.T) {
 		s.check("another type", 0)
 		s.types = []string{"kv", "note", "pin"}
 		s.check("more types", keys+4)
-		s.check("nothing", 1)
+		s.checkUnchanged("nothing", 1)
+		c.Restart(1)
+		for i := range keys {
+			_, _, err := values.Get(ctx, fmt.Sprint(i))
+			must(0, err)
+		}
+		s.checkUnchanged("reads after a restart", keys+4)
 
 		must(values.Put(ctx, "0", []byte("second"), kv.WithTTL(time.Second)))
 		must(values.Delete(ctx, "1"))
@@ -152,11 +174,11 @@ func TestIncrementalSnapshots(t *testing.T) {
 		s.check("after pre-images", 4)
 
 		c.Change(1, 3)
-		s.check("another ring", few)
+		s.checkUnchanged("another ring", few)
 		co := c.Any().Coordinator()
 		change := must(co.Submit(ctx, admin.ChangeRequest{Replicas: []admin.Count{{Type: "kv", Replicas: 4}}}))
 		must(co.Wait(ctx, change.ID))
-		s.check("another replica count", few)
+		s.checkUnchanged("another replica count", few)
 
 		c.Kill(2)
 		s.types = []string{"kv"} // pinned keys need all members
@@ -215,7 +237,7 @@ func TestSnapshotOfLargeStates(t *testing.T) {
 			must(writeNote.Ask(ctx, c, k.Key, strings.Repeat("x", sizes[i]+1)))
 		}
 		s.check("full", len(keys))
-		s.check("nothing", 10)
+		s.checkUnchanged("nothing", 10)
 		before := s.listed()
 		id := must(member.Of(c.Any()).BeginSnapshot(ctx))
 		c.Settle()

@@ -74,7 +74,7 @@ func (s *snapshotRead) askForSums(ctx context.Context) ([]bucketSum, error) {
 	}
 	// NoGroup has only types that are not saved.
 	sums := slices.DeleteFunc(slices.Concat(lists...), func(x bucketSum) bool {
-		return x.group == core.NoGroup || !s.endsAfter(startOf(x.bucket))
+		return x.group == core.NoGroup || !s.endsAfter(x.bucket.Start())
 	})
 	rank := func(x bucketSum) string {
 		if x.member == r.ID {
@@ -212,7 +212,7 @@ func (s *snapshotRead) rangesOf(isWanted func(*bucketPlan) bool) []shardRange {
 	var ranges [protocol.Shards][]shardRange
 	var isOpen [protocol.Shards]bool // the shard's previous bucket is wanted
 	for _, plan := range s.buckets {
-		r := shardRange{Shard: plan.bucket.Shard(), From: startOf(plan.bucket)}
+		r := shardRange{Shard: plan.bucket.Shard(), From: plan.bucket.Start()}
 		r.To = min(plan.bucket.Tokens().Last, ring.Token(s.last.At))
 		if r.From.Compare(s.after) <= 0 {
 			r.From = s.after

@@ -107,11 +107,6 @@ func (s *snapshotRead) endsAfter(p protocol.Position) bool { return p.Compare(s.
 
 func (s *snapshotRead) endsBefore(p protocol.Position) bool { return s.last.Compare(p) < 0 }
 
-// startOf returns a position before all keys of a bucket.
-func startOf(b snapshot.Bucket) protocol.Position {
-	return protocol.Position{At: uint64(b.Tokens().First)}
-}
-
 // bucketPlan says how the keys of a bucket are read.
 type bucketPlan struct {
 	bucket      snapshot.Bucket
@@ -163,12 +158,13 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 	if i := slices.IndexFunc(page.Keys, hasSkippedPreImage); i >= 0 {
 		s.endAt(snapshot.Position(page.Keys[i]))
 	}
+	s.keepUnchangedWhole(page.Unchanged)
 	// A key without pages does not exist. Later steps may have ended the page before a key.
 	isOmitted := func(k snapshot.Key) bool { return len(k.Pages) == 0 || s.endsBefore(snapshot.Position(k)) }
 	page.Keys = slices.DeleteFunc(page.Keys, isOmitted)
 	for _, plan := range s.buckets {
 		// The two parts of a bucket that is cut may be from different moments.
-		isWhole := s.after.Compare(startOf(plan.bucket)) <= 0 && !s.endsBefore(endOf(plan.bucket.Tokens().Last))
+		isWhole := s.after.Compare(plan.bucket.Start()) <= 0 && !s.endsBefore(endOf(plan.bucket.Tokens().Last))
 		if f := plan.fingerprint; f != nil && isWhole {
 			page.Fingerprints = append(page.Fingerprints, *f)
 		}
@@ -177,6 +173,17 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 	page.More = s.endsBefore(endOf(math.MaxUint64))
 	page.Next = raw.SnapshotCursor{Token: s.last.At, Type: s.last.Key.Type, Key: s.last.Key.Name}
 	return page, nil
+}
+
+// keepUnchangedWhole ends the page before a range of tokens in which it would cut an unchanged bucket. The
+// next page would send the rest of that bucket, and the next snapshot would write all of it.
+func (s *snapshotRead) keepUnchangedWhole(unchanged []snapshot.Bucket) {
+	for _, b := range unchanged {
+		isCut := s.endsAfter(b.Start()) && s.endsBefore(endOf(b.Tokens().Last))
+		if isCut && s.after.Compare(b.Start()) < 0 { // otherwise the page would not advance
+			s.endAt(b.Start())
+		}
+	}
 }
 
 // compareSums asks all members for the sums of their next buckets, and plans how to read them.

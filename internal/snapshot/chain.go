@@ -2,163 +2,220 @@ package snapshot
 
 import (
 	"bytes"
+	"container/heap"
 	"fmt"
-	"io"
 	"iter"
-	"math"
-	"os"
 	"path/filepath"
 	"slices"
+
+	"chainmail/ring"
 )
 
-// Chain reads a snapshot file together with its base files, if it is incremental. It returns the
-// keys in order, each with its pages.
+// Chain is a snapshot file together with its base files, if it is incremental.
 type Chain struct {
-	Head
-	path string
-	file File
-	own  *reader
-	next *Key   // the result of peek, until advance
-	base *Chain // nil for a full snapshot
+	Info         // of the newest file
+	files []link // newest first
 }
 
-// Open opens a snapshot file for reading and, if it is incremental, the earlier files that it is
-// based on.
-func Open(path string) (*Chain, error) { return open(path, "") }
+// link is one file of a Chain.
+type link struct {
+	Info
+	name string
+	file File
+}
 
-// open opens a snapshot file and its base files. The snapshot must have the given ID, unless that
-// is "". It checks the ID before it opens the base, because a renamed file may name itself as its
-// base.
-func open(path, id string) (*Chain, error) {
-	f, err := os.Open(path)
+// Open opens a snapshot file and, if it is incremental, the earlier files that it is based on. It checks
+// that they are complete and belong together, but reads no key.
+func Open(path string) (*Chain, error) {
+	return OpenIn(LocalDir(filepath.Dir(path)), filepath.Base(path))
+}
+
+// OpenIn is like Open for a file in dir.
+func OpenIn(dir Dir, name string) (*Chain, error) {
+	f, err := dir.Open(name)
 	if err != nil {
 		return nil, err
 	}
-	return openFile(f, path, id)
-}
-
-// File is the content of a snapshot file.
-type File interface {
-	io.Reader
-	io.ReaderAt
-	io.Closer
+	return openChain(f, name, dir)
 }
 
 // OpenFile is like Open, but reads f instead of the file at path, and closes it.
-func OpenFile(f File, path string) (*Chain, error) { return openFile(f, path, "") }
+func OpenFile(f File, path string) (*Chain, error) {
+	return openChain(f, filepath.Base(path), LocalDir(filepath.Dir(path)))
+}
 
-func openFile(f File, path, id string) (_ *Chain, err error) {
-	c := &Chain{path: path, file: f}
-	c.own, err = newReader(f)
-	if err != nil {
-		f.Close()
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	c.Head = c.own.head
-	if id != "" && c.ID != id {
-		f.Close()
-		return nil, fmt.Errorf("%s is the snapshot %s, and %s is needed; put the right file there", path, c.ID, id)
-	}
-	if b := c.Base; b != nil {
-		c.base, err = open(filepath.Join(filepath.Dir(path), filepath.Base(b.File)), b.ID)
-		if err != nil {
-			f.Close()
-			return nil, fmt.Errorf("%s has only what changed since %s: %w", path, b.File, err)
+func openChain(f File, name string, dir Dir) (*Chain, error) {
+	c := new(Chain)
+	err := c.add(f, name)
+	for err == nil && c.oldest().Base != nil {
+		later := c.oldest()
+		if err = c.addBase(later, dir); err != nil {
+			err = fmt.Errorf("%s has only what changed since %s: %w", later.name, later.Base.File, err)
 		}
 	}
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	c.Info = c.files[0].Info
 	return c, nil
 }
 
-// Reads reports whether the snapshot or one of its base files has the given file name, without
-// directory.
-func (c *Chain) Reads(file string) bool {
-	return filepath.Base(c.path) == file || c.base != nil && c.base.Reads(file)
+// Files returns the names of the files, without directory, newest first.
+func (c *Chain) Files() (names []string) {
+	for _, f := range c.files {
+		names = append(names, f.name)
+	}
+	return names
 }
 
 // Close closes the snapshot file and its base files.
 func (c *Chain) Close() {
-	c.file.Close()
-	if c.base != nil {
-		c.base.Close()
+	for _, f := range c.files {
+		f.file.Close()
 	}
 }
 
-// Fingerprints returns the fingerprints that a later snapshot with the header h can use. There are
-// none if that is of another cluster or of other types.
-func (c *Chain) Fingerprints(h Head) ([]Fingerprint, error) {
-	// A sum also covers the copies of types that were not saved, so it does not show that they are
-	// in the file.
-	if h.Cluster != c.Cluster || !slices.Equal(h.SavedTypes, c.SavedTypes) {
-		return nil, nil
-	}
-	all, err := readFingerprints(io.NewSectionReader(c.file, 0, math.MaxInt64))
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", c.path, err)
-	}
-	return all, nil
-}
-
-// Keys returns an iterator over the remaining keys. It ends with an error unless all files are
-// intact.
+// Keys returns an iterator over the keys of the snapshot, in the order of Compare. It ends with an error
+// unless all files are intact. It reads each file once, and holds one block of each.
 func (c *Chain) Keys() iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
-		for {
-			k, err := c.peek()
-			if err != nil {
-				yield(Key{}, err)
+		m, err := c.merge()
+		for ; err == nil && m.key != nil; err = m.advance() {
+			if !yield(*m.key, nil) {
 				return
 			}
-			c.advance()
-			if k == nil || !yield(*k, nil) {
-				return
-			}
+		}
+		if err != nil {
+			yield(Key{}, err)
 		}
 	}
 }
 
-// peek returns the next key without consuming it, or nil after the last one.
-func (c *Chain) peek() (*Key, error) {
-	for c.next == nil {
-		k, err := c.merge()
-		if k == nil {
-			return nil, err
-		}
-		if len(k.Pages) > 0 { // otherwise it was deleted
-			c.next = k
-		}
-	}
-	return c.next, nil
-}
+func (c *Chain) oldest() link { return c.files[len(c.files)-1] }
 
-// advance consumes the key that peek has returned.
-func (c *Chain) advance() { c.next = nil }
-
-// merge consumes and returns the next key of this file or of its base. This file takes precedence.
-func (c *Chain) merge() (*Key, error) {
-	own, err := c.own.peek()
+// add appends a file, even if that fails, so that Close closes it.
+func (c *Chain) add(f File, name string) error {
+	info, err := Stat(f)
+	c.files = append(c.files, link{info, name, f})
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", c.path, err)
+		return fmt.Errorf("%s: %w", name, err)
 	}
-	var old *Key
-	if c.base != nil {
-		if old, err = c.base.peek(); err != nil {
-			return nil, err
+	return nil
+}
+
+func (c *Chain) addBase(later link, dir Dir) error {
+	name := filepath.Base(later.Base.File)
+	isRepeated := slices.ContainsFunc(c.files, func(f link) bool { return f.name == name })
+	f, err := dir.Open(name)
+	if err == nil {
+		err = c.add(f, name)
+	}
+	switch base := c.oldest(); {
+	case err != nil:
+		return err
+	case base.ID != later.Base.ID:
+		return fmt.Errorf("%s is the snapshot %s, and %s is needed; put the right file there", name, base.ID, later.Base.ID)
+	case isRepeated || !bytes.Equal(base.End.SHA256, later.End.BaseSHA256):
+		return fmt.Errorf("%w: %s is not the file that it was based on", ErrDamaged, name)
+	}
+	return nil
+}
+
+// merger merges the keys of a chain's files. The age of a file is its index in Chain.files.
+type merger struct {
+	key *Key // the current one; nil after the last
+
+	files   []link
+	readers readerHeap // of the files that have not ended
+	// replacedAt has, for each bucket that an incremental file has whole, the least age of such a file. The
+	// keys that older files have in that bucket were deleted or are stale.
+	replacedAt map[Bucket]int32
+}
+
+// merge returns a merger at the first key.
+func (c *Chain) merge() (*merger, error) {
+	m := &merger{files: c.files, replacedAt: map[Bucket]int32{}}
+	for age, f := range slices.Backward(c.files) {
+		if err := m.add(f, int32(age)); err != nil {
+			return nil, fmt.Errorf("%s: %w", f.name, err)
 		}
 	}
-	switch {
-	case own == nil && old == nil:
-		// The hashes are in the trailers, so they can be compared only now that both files have ended.
-		if c.base != nil && !bytes.Equal(c.own.end.BaseSHA256, c.base.own.end.SHA256) {
-			return nil, fmt.Errorf("%s: %w: %s is not the file that it was based on", c.path, ErrDamaged, c.base.path)
+	return m, m.advance()
+}
+
+// add adds a file that is newer than all others.
+func (m *merger) add(f link, age int32) error {
+	if f.hasIndex() && f.Base != nil {
+		own, err := f.readIndex()
+		if err != nil {
+			return err
 		}
-		return nil, nil
-	case own == nil || old != nil && Compare(*old, *own) < 0:
-		c.base.advance()
-		return old, nil
-	case old != nil && Compare(*old, *own) == 0:
-		// This file replaces the key, or deletes it.
-		c.base.advance()
+		for _, d := range own.digests {
+			if d.Hash != patchedDigest {
+				m.replacedAt[d.Bucket] = age
+			}
+		}
 	}
-	c.own.advance()
-	return own, nil
+	r, err := newReader(f.file)
+	if err == nil && !r.isDone {
+		heap.Push(&m.readers, agedReader{r, age})
+	}
+	return err
+}
+
+// advance moves to the next key that exists.
+func (m *merger) advance() error {
+	m.key = nil
+	for m.key == nil && len(m.readers) > 0 {
+		newest := m.readers[0]
+		k, position := newest.key, newest.position
+		for len(m.readers) > 0 && m.readers[0].position == position {
+			if err := m.advanceFirstReader(); err != nil {
+				return err
+			}
+		}
+		age, isReplaced := m.replacedAt[BucketOf(ring.Token(position.At))]
+		isStale := isReplaced && age < newest.age
+		if !isStale && len(k.Pages) > 0 { // a file without an index has no pages for a deleted key
+			m.key = &k
+		}
+	}
+	return nil
+}
+
+func (m *merger) advanceFirstReader() error {
+	r := m.readers[0]
+	if err := r.advance(); err != nil {
+		return fmt.Errorf("%s: %w", m.files[r.age].name, err)
+	}
+	if r.isDone {
+		heap.Pop(&m.readers)
+	} else {
+		heap.Fix(&m.readers, 0)
+	}
+	return nil
+}
+
+type agedReader struct {
+	*reader
+	age int32
+}
+
+// readerHeap is a heap.Interface. Its first reader has the lowest key, and is the newest with that key.
+type readerHeap []agedReader
+
+func (h readerHeap) Len() int      { return len(h) }
+func (h readerHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h *readerHeap) Push(r any)   { *h = append(*h, r.(agedReader)) }
+
+func (h readerHeap) Less(i, j int) bool {
+	order := h[i].position.Compare(h[j].position)
+	return order < 0 || order == 0 && h[i].age < h[j].age
+}
+
+func (h *readerHeap) Pop() any {
+	last := (*h)[len(*h)-1]
+	*h = (*h)[:len(*h)-1]
+	return last
 }

@@ -1,16 +1,13 @@
 package snapshot
 
 import (
-	"bufio"
 	"bytes"
-	"crypto/sha256"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash"
-	"hash/crc32"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -39,13 +36,19 @@ type Head struct {
 // PageVersion returns the cluster version that a cluster must have to store the snapshot's pages.
 func (h Head) PageVersion() int { return max(h.ClusterVersion, 1) }
 
+// hasIndex reports whether the file has an index, and so replaces whole buckets of its base.
+func (h Head) hasIndex() bool { return h.PageVersion() >= upgrade.BucketDigests }
+
 // firstLine returns the beginning of the file. Chainmail 0.1.0 ignores the fields of a Head that it
 // does not know. So only another format keeps it from restoring pages that it cannot read.
 func (h Head) firstLine() string {
-	if h.PageVersion() == 1 {
+	switch {
+	case h.hasIndex():
+		return magic + formatWithIndex
+	case h.PageVersion() == 1:
 		return magic + formatOfVersion1
 	}
-	return magic + formatOfLaterVersions
+	return magic + formatOfVersions2And3
 }
 
 // Base names the earlier snapshot that an incremental one needs.
@@ -56,26 +59,43 @@ type Base struct {
 
 // End is the trailer of a snapshot file.
 type End struct {
-	Keys       int    `json:"keys"`
+	Keys       int    `json:"keys"`                  // in this file; it comes first, see trailerPrefix
 	SHA256     []byte `json:"sha256"`                // of all bytes before the trailer block
 	BaseSHA256 []byte `json:"base_sha256,omitempty"` // the SHA256 of the base file
+	// Ended is after the last key was read, so the snapshot has no later write. Older files lack it.
+	Ended       time.Time `json:"ended,omitzero"`
+	IndexOffset int64     `json:"index_offset,omitempty"` // where the block with the index begins
+}
+
+// Info is what a snapshot file says about itself.
+type Info struct {
+	Head
+	End   End
+	Bytes int64 // the size of the file
 }
 
 const (
 	magic = "chainmail snapshot "
 
-	// The formats of files. The last two differ only in this number; see Head.firstLine.
+	// The formats of files. 2 and 3 differ only in this number; see Head.firstLine.
 	retiredFormat         = "1\n"
 	formatOfVersion1      = "2\n"
-	formatOfLaterVersions = "3\n"
+	formatOfVersions2And3 = "3\n"
+	formatWithIndex       = "4\n"
+	firstLineSize         = len(magic + formatWithIndex)
 
 	headKind         = 'h'
 	keysKind         = 'k'
 	fingerprintsKind = 'f'
+	indexKind        = 'i'
 	endKind          = 'e'
 
 	blockHeaderSize = 1 + 4 + 4
 	maxJSONBytes    = 1 << 20
+
+	// Stat finds the trailer by how its body begins, among the last bytes of a file. A trailer has about 200.
+	trailerPrefix   = `{"keys":`
+	maxTrailerBytes = 4 << 10
 )
 
 var (
@@ -83,163 +103,121 @@ var (
 	ErrVersion = errors.New("this version of Chainmail cannot read the snapshot")
 	// ErrShort is the error for a file that ends too early.
 	ErrShort = errors.New("the snapshot is not complete: its end is missing")
-
-	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-func blockChecksum(head, body []byte) uint32 {
-	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, body)
+// File is the content of a snapshot file.
+type File interface {
+	io.ReaderAt
+	io.Closer
+	Size() int64
 }
 
-// reader reads one snapshot file.
-type reader struct {
-	head  Head
-	end   *End // nil until the whole file is verified
-	r     *bufio.Reader
-	sum   hash.Hash
-	batch []Key // the keys of the current block that are not consumed yet
-	keys  int   // in the blocks so far
-	last  Key   // of the blocks so far
+// Dir has the files of a chain. An error for a missing file matches fs.ErrNotExist.
+type Dir interface {
+	Open(name string) (File, error)
 }
 
-// newReader reads the Head of a snapshot.
-func newReader(r io.Reader) (*reader, error) {
-	in := &reader{r: bufio.NewReaderSize(r, 1<<16), sum: sha256.New()}
-	b, err := in.read(len(magic + formatOfVersion1))
+// LocalDir is the Dir at a path.
+type LocalDir string
+
+// Open opens the regular file with the given name.
+func (d LocalDir) Open(name string) (File, error) {
+	f, err := os.Open(filepath.Join(string(d), name))
+	if err != nil {
+		return nil, err
+	}
+	s, err := f.Stat()
+	if err == nil && !s.Mode().IsRegular() {
+		err = fmt.Errorf("%s is not a regular file; name one, or - for standard input", f.Name())
+	}
+	if err != nil {
+		f.Close()
+		return nil, err
+	}
+	return localFile{f, s.Size()}, nil
+}
+
+type localFile struct {
+	*os.File
+	size int64
+}
+
+func (f localFile) Size() int64 { return f.size }
+
+// Stat reads the header and the trailer of a file, and no key. So it notices if the file is not
+// complete, but not if it is damaged in between.
+func Stat(f File) (Info, error) {
+	head, err := readHead(blocksAt(f, 0))
+	if err != nil {
+		return Info{}, err
+	}
+	end, err := findEnd(f)
+	return Info{Head: head, End: end, Bytes: f.Size()}, err
+}
+
+// readHead reads the first line and the first block of a file.
+func readHead(in *blocks) (h Head, _ error) {
+	b, err := in.read(min(int64(firstLineSize), in.size))
 	line := string(b)
 	format, hasMagic := strings.CutPrefix(line, magic)
 	switch {
-	case !hasMagic && !strings.HasPrefix(magic, line):
-		return nil, fmt.Errorf("%w: it does not begin like one", ErrDamaged)
 	case err != nil:
-		return nil, err
+		return h, err
+	case !hasMagic && !strings.HasPrefix(magic, line):
+		return h, fmt.Errorf("%w: it does not begin like one", ErrDamaged)
+	case len(line) < firstLineSize:
+		return h, ErrShort
 	case format == retiredFormat:
-		return nil, fmt.Errorf("%w: it has file format 1, which is older than commit 3b686522; "+
+		return h, fmt.Errorf("%w: it has file format 1, which is older than commit 3b686522; "+
 			"restore it with the binary that has saved it, and copy the data through your program", ErrVersion)
-	case format != formatOfVersion1 && format != formatOfLaterVersions:
-		return nil, fmt.Errorf("%w: it has file format %q; use the version that has saved it, or a later one",
+	case format != formatOfVersion1 && format != formatOfVersions2And3 && format != formatWithIndex:
+		return h, fmt.Errorf("%w: it has file format %q; use the version that has saved it, or a later one",
 			ErrVersion, strings.TrimSpace(format))
 	}
-	kind, b, err := in.block()
-	switch h := &in.head; {
-	case err != nil:
-		return nil, err
-	case kind != headKind || json.Unmarshal(b, h) != nil:
-		return nil, fmt.Errorf("%w: it has no head", ErrDamaged)
-	case line != h.firstLine():
-		return nil, fmt.Errorf("%w: its format does not fit cluster version %d", ErrDamaged, h.PageVersion())
-	case h.PageVersion() > upgrade.Supported().Newest:
-		return nil, fmt.Errorf("%w: it has pages of cluster version %d, and this binary supports %s; "+
-			"use Chainmail %s or later", ErrVersion, h.PageVersion(), upgrade.Supported(), h.Chainmail)
-	}
-	return in, nil
-}
-
-// read returns the next n bytes. It allocates only as data arrives, so a corrupt length cannot
-// cause a large allocation.
-func (r *reader) read(n int) ([]byte, error) {
-	b, err := io.ReadAll(io.LimitReader(r.r, int64(n)))
-	r.sum.Write(b)
-	if err == nil && len(b) < n {
-		err = ErrShort
-	}
-	return b, err
-}
-
-func (r *reader) block() (kind byte, body []byte, err error) {
-	head, err := r.read(blockHeaderSize)
-	if err != nil {
-		return 0, nil, err
-	}
-	kind, maximum := head[0], uint32(maxJSONBytes)
-	if kind == keysKind || kind == fingerprintsKind {
-		maximum = maxUnpackedBytes + maxUnpackedBytes/8 // incompressible data grows slightly
-	}
-	n := binary.BigEndian.Uint32(head[1:])
-	if n > maximum {
-		return 0, nil, fmt.Errorf("%w: a block of kind %q has %d bytes; at most %d are possible", ErrDamaged, kind, n, maximum)
-	}
-	if body, err = r.read(int(n)); err != nil {
-		return 0, nil, err
-	}
-	if blockChecksum(head[:5], body) != binary.BigEndian.Uint32(head[5:]) {
-		return 0, nil, fmt.Errorf("%w: a block of kind %q does not match its checksum", ErrDamaged, kind)
-	}
-	return kind, body, nil
-}
-
-// peek returns the next key without consuming it. After the last one it verifies the trailer, and
-// returns nil.
-func (r *reader) peek() (*Key, error) {
-	for len(r.batch) == 0 {
-		if r.end != nil {
-			return nil, nil
-		}
-		if err := r.readBlock(); err != nil {
-			return nil, err
-		}
-	}
-	return &r.batch[0], nil
-}
-
-// advance consumes the key that peek has returned.
-func (r *reader) advance() { r.batch = r.batch[1:] }
-
-func (r *reader) readBlock() error {
-	sum := r.sum.Sum(nil)
-	kind, b, err := r.block()
+	kind, b, err := in.next()
 	switch {
 	case err != nil:
-		return err
-	case kind == keysKind:
-		return r.readKeys(b)
-	case kind == fingerprintsKind:
-		return nil
-	case kind == endKind:
-		return r.readEnd(b, sum)
+		return h, err
+	case kind != headKind || json.Unmarshal(b, &h) != nil:
+		return h, fmt.Errorf("%w: it has no head", ErrDamaged)
+	case line != h.firstLine():
+		return h, fmt.Errorf("%w: its format does not fit cluster version %d", ErrDamaged, h.PageVersion())
+	case h.PageVersion() > upgrade.Supported().Newest:
+		return h, fmt.Errorf("%w: it has pages of cluster version %d, and this binary supports %s; "+
+			"use Chainmail %s or later", ErrVersion, h.PageVersion(), upgrade.Supported(), h.Chainmail)
 	}
-	return fmt.Errorf("%w: a block has the unknown kind %q", ErrDamaged, kind)
+	return h, nil
 }
 
-func (r *reader) readKeys(b []byte) error {
-	batch, err := Unpack(b, maxBlockKeys)
-	for _, k := range batch {
-		if r.keys > 0 && Compare(r.last, k) >= 0 {
-			return fmt.Errorf("%w: key %s/%s is not in order", ErrDamaged, k.Type, k.Key)
-		}
-		r.keys++
-		r.last = k
-	}
-	r.batch = batch
-	return err
-}
-
-// readEnd verifies the trailer b against sum, the hash of the bytes before it.
-func (r *reader) readEnd(b, sum []byte) error {
-	var e End
-	if json.Unmarshal(b, &e) != nil || !bytes.Equal(e.SHA256, sum) || e.Keys != r.keys {
-		return fmt.Errorf("%w: the trailer does not match the content (checksum or key count)", ErrDamaged)
-	}
-	if _, err := r.r.ReadByte(); err != io.EOF {
-		return fmt.Errorf("%w: there are more data after its end", ErrDamaged)
-	}
-	r.end = &e
-	return nil
-}
-
-// readFingerprints returns the fingerprints of a file. It skips the keys without decoding them.
-func readFingerprints(file io.Reader) ([]Fingerprint, error) {
-	r, err := newReader(file)
+// findEnd returns the trailer of a file.
+func findEnd(f File) (End, error) {
+	size := min(f.Size(), maxTrailerBytes)
+	tail, err := blocksAt(f, f.Size()-size).read(size)
 	if err != nil {
-		return nil, err
+		return End{}, err
 	}
-	for {
-		kind, b, err := r.block()
-		if err != nil {
-			return nil, err
-		}
-		if kind == fingerprintsKind {
-			return ParseFingerprints(b)
-		}
+	at := bytes.LastIndex(tail, []byte(trailerPrefix)) - blockHeaderSize
+	if at < 0 || tail[at] != endKind {
+		return End{}, ErrShort
 	}
+	in := &blocks{from: bytes.NewReader(tail[at:]), size: int64(len(tail) - at)}
+	_, b, err := in.next()
+	if err != nil {
+		return End{}, err
+	}
+	return parseEnd(b, in)
+}
+
+// parseEnd decodes and verifies the trailer b, which in has just read.
+func parseEnd(b []byte, in *blocks) (e End, _ error) {
+	if json.Unmarshal(b, &e) != nil || e.IndexOffset < 0 {
+		return e, fmt.Errorf("%w: its trailer cannot be read", ErrDamaged)
+	}
+	if in.sum != nil && !bytes.Equal(e.SHA256, in.sumBefore) {
+		return e, fmt.Errorf("%w: the trailer does not match the content (checksum)", ErrDamaged)
+	}
+	if in.offset != in.size {
+		return e, fmt.Errorf("%w: there are more data after its end", ErrDamaged)
+	}
+	return e, nil
 }

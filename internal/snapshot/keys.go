@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"sync"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
@@ -63,20 +64,36 @@ func Pack(keys []Key) []byte { return compress(appendKeys(nil, keys...)) }
 // Unpack returns the keys that Pack has encoded. It fails if there are more than maxKeys, because
 // a small input can inflate to millions.
 func Unpack(b []byte, maxKeys int) ([]Key, error) {
+	raw, err := decompress(b)
+	if err != nil {
+		return nil, err
+	}
+	return parseKeys(raw, maxKeys, maxUnpackedPages)
+}
+
+// compressors has values of *flate.Writer. Each takes more memory than most blocks.
+var compressors = sync.Pool{New: func() any {
+	w, _ := flate.NewWriter(nil, flate.BestSpeed) // the level is valid
+	return w
+}}
+
+func compress(b []byte) []byte {
+	out := bytes.NewBuffer(make([]byte, 0, len(b)))
+	w := compressors.Get().(*flate.Writer)
+	defer compressors.Put(w)
+	w.Reset(out)
+	w.Write(b) // a Buffer never fails
+	w.Close()
+	return out.Bytes()
+}
+
+func decompress(b []byte) ([]byte, error) {
 	packed := bytes.NewReader(b)
 	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(packed), maxUnpackedBytes+1))
 	if err != nil || len(raw) > maxUnpackedBytes || packed.Len() > 0 {
 		return nil, fmt.Errorf("%w: a batch of %d bytes cannot be decompressed", ErrDamaged, len(b))
 	}
-	return parseKeys(raw, maxKeys, maxUnpackedPages)
-}
-
-func compress(b []byte) []byte {
-	out := bytes.NewBuffer(make([]byte, 0, len(b)))
-	w, _ := flate.NewWriter(out, flate.BestSpeed) // the level is valid, and a Buffer never fails
-	w.Write(b)
-	w.Close()
-	return out.Bytes()
+	return raw, nil
 }
 
 func appendKeys(dst []byte, keys ...Key) []byte {
@@ -93,18 +110,30 @@ func appendKeys(dst []byte, keys ...Key) []byte {
 func parseKeys(b []byte, maxKeys, maxPages int) (keys []Key, err error) {
 	pagesLeft := uint64(maxPages)
 	for r := binenc.NewReader(b); r.More(); {
-		k := Key{Type: r.Text(), Key: r.Text()}
-		ahead := r // a copy, to check the number of pages before they are allocated
-		pages := ahead.Number()
-		if len(keys) == maxKeys || pages > pagesLeft {
-			return nil, fmt.Errorf("%w: a batch has more than %d keys or %d pages", ErrDamaged, maxKeys, maxPages)
+		if len(keys) == maxKeys {
+			return nil, fmt.Errorf("%w: a batch has more than %d keys", ErrDamaged, maxKeys)
 		}
-		pagesLeft -= pages
-		k.Pages = r.Pages()
-		if r.Bad() || k.Type == "" {
-			return nil, fmt.Errorf("%w: key %d of a batch cannot be read", ErrDamaged, len(keys)+1)
+		k, err := parseKey(&r, &pagesLeft)
+		if err != nil {
+			return nil, fmt.Errorf("key %d of a batch: %w", len(keys)+1, err)
 		}
 		keys = append(keys, k)
 	}
 	return keys, nil
+}
+
+// parseKey reads one key, and subtracts its pages from pagesLeft.
+func parseKey(r *binenc.Reader, pagesLeft *uint64) (Key, error) {
+	k := Key{Type: r.Text(), Key: r.Text()}
+	ahead := *r // a copy, to check the number of pages before they are allocated
+	pages := ahead.Number()
+	if pages > *pagesLeft {
+		return Key{}, fmt.Errorf("%w: a key has %d pages; at most %d are possible", ErrDamaged, pages, *pagesLeft)
+	}
+	*pagesLeft -= pages
+	k.Pages = r.Pages()
+	if r.Bad() || k.Type == "" {
+		return Key{}, fmt.Errorf("%w: a key cannot be read", ErrDamaged)
+	}
+	return k, nil
 }

@@ -16,7 +16,10 @@ import (
 // protocol.Sum. Buckets are numbered by their tokens, then by shard.
 type Bucket uint32
 
-const bucketShift = 64 - protocol.BucketBits
+const (
+	bucketShift = 64 - protocol.BucketBits
+	bucketCount = protocol.Shards << protocol.BucketBits
+)
 
 // BucketOf returns the bucket of the keys with token t.
 func BucketOf(t ring.Token) Bucket { return BucketAt(t, protocol.ShardOfToken(t, protocol.Shards)) }
@@ -33,6 +36,18 @@ func (b Bucket) Shard() int { return int(b % protocol.Shards) }
 func (b Bucket) Tokens() protocol.TokenRange {
 	first := ring.Token(b/protocol.Shards) << bucketShift
 	return protocol.TokenRange{First: first, Last: first | (1<<bucketShift - 1)}
+}
+
+// Start returns a position before all keys of the bucket.
+func (b Bucket) Start() protocol.Position { return protocol.Position{At: uint64(b.Tokens().First)} }
+
+// readBucket reads a varint, and fails r unless that is a bucket.
+func readBucket(r *binenc.Reader) Bucket {
+	n := r.Number()
+	if n >= bucketCount {
+		r.Fail()
+	}
+	return Bucket(n)
 }
 
 // Fingerprint identifies the copies from which the keys of a bucket were saved. A later snapshot of
@@ -55,11 +70,13 @@ func AppendFingerprints(dst []byte, all []Fingerprint) []byte {
 
 // ParseFingerprints decodes the result of AppendFingerprints.
 func ParseFingerprints(b []byte) (all []Fingerprint, err error) {
+	const minSize = 1 + 16 + 1
+	all = slices.Grow(all, len(b)/minSize)
 	for r := binenc.NewReader(b); r.More(); {
-		f := Fingerprint{Bucket: Bucket(r.Number())}
+		f := Fingerprint{Bucket: readBucket(&r)}
 		copy(f.Hash[:], r.Take(uint64(len(f.Hash))))
 		f.Expires = r.Number()
-		if r.Bad() {
+		if r.Bad() || len(all) > 0 && all[len(all)-1].Bucket >= f.Bucket {
 			return nil, fmt.Errorf("%w: fingerprint %d cannot be read", ErrDamaged, len(all)+1)
 		}
 		all = append(all, f)
@@ -127,7 +144,7 @@ func ParsePage(b []byte) (p Page, err error) {
 	p.More = r.Byte() == 1
 	p.Next = raw.SnapshotCursor{Token: r.Number(), Type: r.Text(), Key: r.Text()}
 	for n := r.Number(); n > 0 && !r.Bad(); n-- {
-		p.Unchanged = append(p.Unchanged, Bucket(r.Number()))
+		p.Unchanged = append(p.Unchanged, readBucket(&r))
 	}
 	p.Fingerprints, err = ParseFingerprints(r.Bytes())
 	if err != nil {
@@ -141,8 +158,7 @@ func ParsePage(b []byte) (p Page, err error) {
 	return p, nil
 }
 
-// IsUnchanged reports whether k is in an unchanged bucket. If Keys has k, that takes precedence.
-func (p *Page) IsUnchanged(k Key) bool {
-	_, found := slices.BinarySearch(p.Unchanged, BucketOf(Token(k)))
-	return found
+// endsBefore reports whether a later page has the keys at a position.
+func (p *Page) endsBefore(at protocol.Position) bool {
+	return p.More && PositionAt(p.Next).Compare(at) < 0
 }

@@ -5,8 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"flag"
-	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -17,9 +15,10 @@ import (
 
 	"chainmail/internal/binenc"
 	"chainmail/internal/raw"
+	"chainmail/internal/upgrade"
 )
 
-var update = flag.Bool("update", false, "write the golden file again")
+var update = flag.Bool("update", false, "write the golden files of the newest format again")
 
 func key(typ, name string, pages ...string) Key {
 	k := Key{Type: typ, Key: name, Pages: map[string][]byte{}}
@@ -41,30 +40,43 @@ func write(t testing.TB, h Head, keys ...Key) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w := NewWriter(&b, h, nil)
-	for _, k := range keys {
-		w.add(k)
-		w.flush()
-	}
-	if err := cmp.Or(w.Write(&Page{Fingerprints: sampleFingerprints}, nil), w.Close()); err != nil {
+	w.blockBytes = 1
+	page := Page{SnapshotPage: raw.SnapshotPage{Keys: keys}, Fingerprints: sampleFingerprints}
+	if err := cmp.Or(w.Write(&page), w.Close()); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()
 }
 
+// memoryFile is a File that counts the bytes that are read.
+type memoryFile struct {
+	*bytes.Reader
+	readBytes *int
+}
+
+func newMemoryFile(b []byte) memoryFile { return memoryFile{bytes.NewReader(b), new(int)} }
+
+func (f memoryFile) ReadAt(b []byte, offset int64) (int, error) {
+	*f.readBytes += len(b)
+	return f.Reader.ReadAt(b, offset)
+}
+
+func (memoryFile) Close() error { return nil }
+
 var began = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
+// read returns the header and the keys of one file.
 func read(b []byte) (h Head, out []Key, err error) {
-	r, err := newReader(bytes.NewReader(b))
+	f := newMemoryFile(b)
+	info, err := Stat(f)
 	if err != nil {
 		return h, nil, err
 	}
-	for ; ; r.advance() {
-		k, err := r.peek()
-		if k == nil {
-			return r.head, out, err
-		}
-		out = append(out, *k)
+	r, err := newReader(f)
+	for ; err == nil && !r.isDone; err = r.advance() {
+		out = append(out, r.key)
 	}
+	return info.Head, out, err
 }
 
 // A file of this version can be read by all later ones.
@@ -72,11 +84,6 @@ func TestGolden(t *testing.T) {
 	h := Head{ID: "id", Began: began, Cluster: "prod", Version: 7, Members: []string{"a", "b"},
 		Base: &Base{ID: "earlier", File: "monday.snap"}}
 	path := filepath.Join("testdata", "version2.snap")
-	if *update {
-		if err := os.WriteFile(path, write(t, h, sample...), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 	b, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -85,29 +92,40 @@ func TestGolden(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, h) || !reflect.DeepEqual(keys, sample) {
 		t.Errorf("%+v %+v %v", got, keys, err)
 	}
-	if got, err := readFingerprints(bytes.NewReader(b)); !slices.Equal(got, sampleFingerprints) {
-		t.Errorf("got the fingerprints %v, %v, want %v", got, err, sampleFingerprints)
+	chain := Chain{files: []link{{file: newMemoryFile(b)}}}
+	if got, err := chain.Index(); err != nil || !slices.Equal(got.fingerprints, sampleFingerprints) {
+		t.Errorf("got the index %v, %v, want the fingerprints %v", got, err, sampleFingerprints)
 	}
 }
 
 // A file that ends too early, or in which one bit has changed, is refused wherever that is.
 func TestDamage(t *testing.T) {
-	whole := write(t, Head{ID: "id", Began: began}, sample...)
+	open := func(b []byte) error { _, _, err := read(b); return err }
+	check := func(b []byte) error { return Check(bytes.NewReader(b), int64(len(b))) }
+	for _, version := range []int{1, upgrade.BucketDigests} {
+		whole := write(t, Head{ID: "id", Began: began, ClusterVersion: version}, sample...)
+		testDamage(t, whole, open)
+		testDamage(t, whole, check)
+	}
+}
+
+func testDamage(t *testing.T, whole []byte, verify func([]byte) error) {
 	for n := range whole {
-		if _, _, err := read(whole[:n]); !errors.Is(err, ErrShort) {
+		if err := verify(whole[:n]); !errors.Is(err, ErrShort) {
 			t.Fatalf("with %d of %d bytes: %v", n, len(whole), err)
 		}
 		b := bytes.Clone(whole)
 		b[n] ^= 1 << (n % 8)
-		if _, _, err := read(b); !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrShort) && !errors.Is(err, ErrVersion) {
+		if err := verify(b); !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrShort) && !errors.Is(err, ErrVersion) {
 			t.Fatalf("with another byte %d: %v", n, err)
 		}
 	}
 	for want, b := range map[error][]byte{
-		ErrVersion: append([]byte("chainmail snapshot 1\n"), whole[len(magic+formatOfVersion1):]...),
+		nil:        whole,
+		ErrVersion: append([]byte("chainmail snapshot 1\n"), whole[firstLineSize:]...),
 		ErrDamaged: append(bytes.Clone(whole), 0),
 	} {
-		if _, _, err := read(b); !errors.Is(err, want) {
+		if err := verify(b); !errors.Is(err, want) {
 			t.Errorf("%v, want %v", err, want)
 		}
 	}
@@ -128,113 +146,9 @@ func TestOrderOfBlocks(t *testing.T) {
 	}
 }
 
-// save writes a file with the keys of a model, in two pages. Some of the keys that the base has are
-// in unchanged buckets. It checks that the file has only the differences.
-func save(t *testing.T, dir, file string, now, before map[string]string, on *Base) {
-	t.Helper()
-	var pages [2]Page
-	pages[0].More = true
-	pages[0].Next.Token = 1 << 63
-	changed := 0
-	for i := range 100 {
-		name := fmt.Sprintf("k%02d", i)
-		if now[name] != before[name] {
-			changed++
-		}
-		k := key("t", name, now[name])
-		if p := &pages[Token(k)>>63]; now[name] == before[name] && i%2 == 0 {
-			p.Unchanged = append(p.Unchanged, BucketOf(Token(k)))
-		} else if now[name] != "" {
-			p.Keys = append(p.Keys, k)
-		}
-	}
-	var base *Chain
-	var err error
-	if on != nil {
-		if base, err = Open(filepath.Join(dir, on.File)); err != nil {
-			t.Fatal(err)
-		}
-		defer base.Close()
-	}
-	var b bytes.Buffer
-	w, counted := NewWriter(&b, Head{ID: file, Base: on}, base), 0
-	for _, p := range pages {
-		slices.SortFunc(p.Keys, Compare)
-		slices.Sort(p.Unchanged)
-		err = cmp.Or(err, w.Write(&p, func(Key) { counted++ }))
-	}
-	if err := cmp.Or(err, w.Close(), os.WriteFile(filepath.Join(dir, file), b.Bytes(), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	if w.keys != changed || counted != len(now) {
-		t.Errorf("%s: got %d of %d keys in the file, want %d of %d", file, w.keys, counted, changed, len(now))
-	}
-}
-
-// A chain of snapshots has the state of the last one, whatever was written and deleted between them.
-func TestChain(t *testing.T) {
-	dir, r := t.TempDir(), rand.New(rand.NewPCG(1, 2))
-	now := map[string]string{}
-	var on *Base
-	last := ""
-	for n := range 6 {
-		before := map[string]string{}
-		for k, v := range now {
-			before[k] = v
-		}
-		for range 40 {
-			k := fmt.Sprintf("k%02d", r.IntN(100))
-			now[k] = fmt.Sprint(n)
-			if r.IntN(3) == 0 {
-				delete(now, k)
-			}
-		}
-		last = fmt.Sprint(n, ".snap")
-		save(t, dir, last, now, before, on)
-		on = &Base{ID: last, File: last}
-	}
-	all := func() (map[string]string, error) {
-		c, err := Open(filepath.Join(dir, last))
-		if err != nil {
-			return nil, err
-		}
-		defer c.Close()
-		got := map[string]string{}
-		for k, err := range c.Keys() {
-			if err != nil {
-				return nil, err
-			}
-			for page := range k.Pages {
-				got[k.Key] = page
-			}
-		}
-		return got, nil
-	}
-	if got, err := all(); err != nil || !reflect.DeepEqual(got, now) {
-		t.Errorf("%v, want %v; %v", got, now, err)
-	}
-	other := map[string]string{"k00": "x"}
-	save(t, dir, "3.snap", other, nil, nil) // the same id, but other keys
-	if _, err := all(); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "3.snap") {
-		t.Errorf("with another file in the chain: %v", err)
-	}
-	if err := os.Remove(filepath.Join(dir, "3.snap")); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := all(); !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), "only what changed since 3.snap") {
-		t.Errorf("without a file of the chain: %v", err)
-	}
-	if err := os.Rename(filepath.Join(dir, last), filepath.Join(dir, "4.snap")); err != nil { // it names 4.snap as its base
-		t.Fatal(err)
-	}
-	last = "4.snap"
-	if _, err := all(); err == nil || !strings.Contains(err.Error(), "4.snap is the snapshot 5.snap, and 4.snap is needed") {
-		t.Errorf("with a file that names itself: %v", err)
-	}
-}
-
 func FuzzRead(f *testing.F) {
 	f.Add(write(f, Head{ID: "id"}, sample...))
+	f.Add(write(f, Head{ID: "id", ClusterVersion: upgrade.BucketDigests}, sample...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if h, keys, err := read(b); err == nil {
 			if _, again, err := read(write(t, h, keys...)); err != nil || !reflect.DeepEqual(keys, again) {
@@ -260,7 +174,7 @@ func TestUnpackLimitsCounts(t *testing.T) {
 func FuzzUnpack(f *testing.F) {
 	f.Add(Pack(sample))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if keys, err := Unpack(b, maxBlockKeys); err == nil {
+		if keys, err := Unpack(b, 1<<18); err == nil {
 			if again, err := Unpack(Pack(keys), len(keys)); err != nil || !reflect.DeepEqual(keys, again) {
 				t.Errorf("%v is read as %v, %v", keys, again, err)
 			}
@@ -300,10 +214,13 @@ func TestFormatFollowsClusterVersion(t *testing.T) {
 	if b := write(t, Head{ClusterVersion: 1}); !bytes.HasPrefix(b, []byte("chainmail snapshot 2\n")) {
 		t.Errorf("got %.21q for cluster version 1, want the format that 0.1.0 reads", b)
 	}
+	if b := write(t, Head{ClusterVersion: 3}); !bytes.HasPrefix(b, []byte("chainmail snapshot 3\n")) {
+		t.Errorf("got %.21q for cluster version 3, want the format that its binaries read", b)
+	}
 	whole := write(t, Head{})[len(magic+formatOfVersion1):]
 	for want, b := range map[string][]byte{
 		"file format 1, which is older": append([]byte("chainmail snapshot 1\n"), whole...),
-		`file format "4"`:               append([]byte("chainmail snapshot 4\n"), whole...),
+		`file format "5"`:               append([]byte("chainmail snapshot 5\n"), whole...),
 		"cluster version 200":           write(t, Head{ClusterVersion: 200}),
 	} {
 		if _, _, err := read(b); !errors.Is(err, ErrVersion) || !strings.Contains(err.Error(), want) {

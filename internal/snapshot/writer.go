@@ -1,80 +1,70 @@
 package snapshot
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"hash"
 	"io"
-	"maps"
 )
 
-// blockBytes is the size of the encoded keys at which a block is complete.
-const blockBytes = 1 << 20
-
-// maxBlockKeys is the most keys that a block can have, because each takes at least 4 bytes.
-const maxBlockKeys = blockBytes / 4
+// The size of the encoded keys at which a block is complete. A reader holds one block of each file of a
+// chain, so those of incremental files are small.
+const (
+	fullBlockBytes        = 1 << 20
+	incrementalBlockBytes = 64 << 10
+)
 
 // Writer writes a snapshot file. Close must be called to write the trailer.
 type Writer struct {
-	w            io.Writer // also writes to sum
-	sum          hash.Hash
-	err          error  // of the first write that failed
-	base         *Chain // nil for a full snapshot
-	keys         int
+	w     io.Writer // also writes to sum
+	sum   hash.Hash
+	bytes int64 // written so far
+	err   error // of the first write that failed
+
+	head         Head
+	end          End
+	diff         differ
+	count        func(Key) // see Saver.Count
+	blockBytes   int
 	unwritten    []byte // the encoded keys of the next block
-	fingerprints []byte // encoded
+	fingerprints []Fingerprint
+	index        *Index // of the file, after Close
 }
 
-// NewWriter returns a Writer that writes a snapshot with the header h to w. base is the snapshot
-// that h.Base names, or nil. The Writer reads all its keys, and so verifies it.
-func NewWriter(w io.Writer, h Head, base *Chain) *Writer {
+// differ decides which keys of the pages a file needs, given its base.
+type differ interface {
+	// write adds those keys to the Writer, but may hold some back.
+	write(p *Page) error
+	// finish writes the rest and the fingerprints of all pages. It returns the changes of the whole chain.
+	finish(fingerprints []Fingerprint) bucketHashes
+}
+
+// NewWriter returns a Writer that writes a snapshot with the header h to w. base is the index of the snapshot
+// that h.Base names, or nil. It must be of the same cluster version.
+func NewWriter(w io.Writer, h Head, base *Index) *Writer {
 	sum := sha256.New()
-	out := &Writer{w: io.MultiWriter(w, sum), sum: sum, base: base}
+	out := &Writer{w: io.MultiWriter(w, sum), sum: sum, head: h, blockBytes: incrementalBlockBytes}
+	if base == nil {
+		base = new(Index)
+		out.blockBytes = fullBlockBytes
+	}
+	out.end.BaseSHA256 = base.End.SHA256
+	if h.hasIndex() {
+		out.diff = newBucketDiff(out, base.bucketHashes)
+	} else {
+		out.diff = &keyDiff{out: out, base: base.chain}
+	}
 	out.write([]byte(h.firstLine()))
 	out.writeJSON(headKind, h)
 	return out
 }
 
-// Write adds the next page, as far as it differs from the base. It calls count for each key that
-// the snapshot has in the range of the page, including the unchanged ones.
-func (w *Writer) Write(p *Page, count func(Key)) error {
-	w.fingerprints = AppendFingerprints(w.fingerprints, p.Fingerprints)
-	for _, k := range p.Keys {
-		count(k)
-	}
-	keys := p.Keys
-	for w.base != nil {
-		old, err := w.base.peek()
-		if err != nil {
-			return err
-		}
-		// A key of the base beyond this page is not deleted. A later page decides about it.
-		if old == nil || p.More && Position(*old).Compare(PositionAt(p.Next)) > 0 {
-			break
-		}
-		w.base.advance()
-		for ; len(keys) > 0 && Compare(keys[0], *old) < 0; keys = keys[1:] {
-			w.add(keys[0])
-		}
-		switch {
-		case len(keys) > 0 && Compare(keys[0], *old) == 0:
-			// A changed bucket is sent whole, so the base may have this key as it is.
-			if !maps.EqualFunc(keys[0].Pages, old.Pages, bytes.Equal) {
-				w.add(keys[0])
-			}
-			keys = keys[1:]
-		case p.IsUnchanged(*old):
-			// The member has skipped the bucket, so the key's absence is no delete.
-			count(*old)
-		default:
-			// The key was deleted. Its absence shows that, because its tombstone may be gone.
-			w.add(Key{Type: old.Type, Key: old.Key})
-		}
-	}
-	for _, k := range keys {
-		w.add(k)
+// Write adds the next page, as far as it differs from the base.
+func (w *Writer) Write(p *Page) error {
+	w.fingerprints = append(w.fingerprints, p.Fingerprints...)
+	if err := w.diff.write(p); err != nil {
+		return err
 	}
 	return w.err
 }
@@ -82,20 +72,21 @@ func (w *Writer) Write(p *Page, count func(Key)) error {
 // Close writes the trailer, without which readers reject the file. Call it after the last page. It
 // does not close the underlying writer.
 func (w *Writer) Close() error {
-	w.flush()
-	w.writeBlock(fingerprintsKind, w.fingerprints)
-	end := End{Keys: w.keys, SHA256: w.sum.Sum(nil)}
-	if w.base != nil {
-		end.BaseSHA256 = w.base.own.end.SHA256
-	}
-	w.writeJSON(endKind, end)
+	all := w.diff.finish(w.fingerprints)
+	w.end.SHA256 = w.sum.Sum(nil)
+	w.writeJSON(endKind, w.end)
+	w.index = newIndex(Info{Head: w.head, End: w.end, Bytes: w.bytes}, all)
 	return w.err
 }
 
-func (w *Writer) add(k Key) {
-	w.keys++
-	w.unwritten = appendKeys(w.unwritten, k)
-	if len(w.unwritten) >= blockBytes {
+// add appends a key, given also in its encoding, to the current block.
+func (w *Writer) add(k Key, encoded []byte) {
+	if w.count != nil && len(k.Pages) > 0 {
+		w.count(k)
+	}
+	w.end.Keys++
+	w.unwritten = append(w.unwritten, encoded...)
+	if len(w.unwritten) >= w.blockBytes {
 		w.flush()
 	}
 }
@@ -124,5 +115,6 @@ func (w *Writer) writeBlock(kind byte, body []byte) {
 func (w *Writer) write(b []byte) {
 	if w.err == nil {
 		_, w.err = w.w.Write(b)
+		w.bytes += int64(len(b))
 	}
 }

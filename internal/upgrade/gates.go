@@ -56,3 +56,7 @@ const Logs = 3
 // WatchDeltas is the cluster version from which a watcher asks for only the pages that have changed. An
 // older owner would reject that request.
 const WatchDeltas = 3
+
+// BucketDigests is the cluster version from which a snapshot file has an index, and an incremental one has
+// whole buckets. An older binary could not restore it.
+const BucketDigests = 4

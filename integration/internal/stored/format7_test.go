@@ -223,7 +223,7 @@ func convert(t *testing.T, k snapshot.Key) (snapshot.Key, error) {
 	page.Keys = []snapshot.Key{k}
 	var b bytes.Buffer
 	w := snapshot.NewWriter(&b, snapshot.Head{SavedTypes: []string{"kv"}}, nil)
-	must(t, errors.Join(w.Write(&page, func(snapshot.Key) {}), w.Close()))
+	must(t, errors.Join(w.Write(&page), w.Close()))
 	path := filepath.Join(t.TempDir(), "key.snap")
 	must(t, os.WriteFile(path, b.Bytes(), 0o600))
 	chain, err := snapshot.Open(path)

@@ -1,0 +1,135 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"chainmail/coordinator/membership"
+	"chainmail/engine/protocol"
+	"chainmail/internal/raw"
+	"chainmail/internal/upgrade"
+)
+
+var (
+	// ErrBaseVersion means that a snapshot cannot be the base of the next one, which must be a full one.
+	ErrBaseVersion = errors.New("the snapshot cannot be a base")
+	// ErrFinalized means that the cluster version has risen since the header was written.
+	ErrFinalized = errors.New("an upgrade was finalized during the save")
+)
+
+// Source is the cluster that a Saver reads. The Saver repeats no call.
+type Source interface {
+	// CurrentPlacement returns a placement that has the leader's cluster version.
+	CurrentPlacement(ctx context.Context) (membership.Placement, error)
+	// ReadChanges returns the next page.
+	ReadChanges(ctx context.Context, q Query) (Page, error)
+}
+
+// SaveOptions describe a snapshot that is to be saved.
+type SaveOptions struct {
+	ID        string   // see Head
+	Chainmail string   // see Head
+	Only      []string // the types to save, with their logs and outcomes; empty for all
+	Base      *Index   // nil for a full snapshot
+	BaseFile  string   // the name of the base's file, without directory
+}
+
+// Saver saves one snapshot of a cluster.
+type Saver struct {
+	Head Head
+	// Progress is called after each page but the last, unless it is nil. keys is the number read so far.
+	Progress func(keys, percent int)
+	// Count is called for each key that is written to the file, unless it is nil.
+	Count func(Key)
+
+	base *Index
+}
+
+// NewSaver returns a Saver for the cluster with the current placement p. It fails with ErrBaseVersion if the
+// base does not fit the cluster version.
+func NewSaver(p membership.Placement, o SaveOptions) (*Saver, error) {
+	h := Head{ID: o.ID, Began: time.Now().UTC(), Cluster: p.ClusterID, Version: p.Version,
+		SavedTypes: savedTypes(p, o.Only), ClusterVersion: p.Cluster(), Chainmail: o.Chainmail}
+	for _, m := range p.Base {
+		h.Members = append(h.Members, m.ID)
+	}
+	switch base := o.Base; {
+	case !upgrade.Supported().Has(h.ClusterVersion):
+		return nil, fmt.Errorf("the cluster has version %d, and this binary supports %s", h.ClusterVersion, upgrade.Supported())
+	case base == nil:
+	case base.PageVersion() != h.ClusterVersion:
+		return nil, fmt.Errorf("%w: %s has pages of cluster version %d, and the cluster has version %d",
+			ErrBaseVersion, o.BaseFile, base.PageVersion(), h.ClusterVersion)
+	case !base.hasIndex() && base.chain == nil:
+		return nil, fmt.Errorf("%w: %s must be read for that under cluster version %d", ErrBaseVersion, o.BaseFile, h.ClusterVersion)
+	default:
+		h.Base = &Base{ID: base.ID, File: o.BaseFile}
+	}
+	return &Saver{Head: h, base: o.Base}, nil
+}
+
+// Save reads the cluster, and streams the snapshot to w. It returns the Index of the new file.
+//
+// running is the ID of a snapshot that the caller has begun in the cluster, and ends afterwards. With 0, the
+// file is Head.Uncoordinated. After an error, w has no trailer. After ErrFinalized, a new Saver can succeed.
+func (s *Saver) Save(ctx context.Context, src Source, running uint64, w io.Writer) (*Index, error) {
+	s.Head.Uncoordinated = running == 0
+	out := NewWriter(w, s.Head, s.base)
+	out.count = s.Count
+	if err := s.copyPages(ctx, src, running, out); err != nil {
+		return nil, err
+	}
+	out.end.Ended = time.Now().UTC()
+	// The member that has sent the last pages may have lagged behind their owners.
+	p, err := src.CurrentPlacement(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if p.Cluster() > s.Head.ClusterVersion {
+		return nil, ErrFinalized
+	}
+	if err := out.Close(); err != nil {
+		return nil, err
+	}
+	return out.index, nil
+}
+
+func (s *Saver) copyPages(ctx context.Context, src Source, running uint64, out *Writer) error {
+	known := s.base.knownTo(s.Head)
+	q := raw.SnapshotQuery{Snapshot: running, Types: s.Head.SavedTypes}
+	for keys := 0; ; {
+		page, err := src.ReadChanges(ctx, NewQuery(q, known))
+		if err != nil {
+			return err
+		}
+		if err := out.Write(&page); err != nil || !page.More {
+			return err
+		}
+		if PositionAt(page.Next).Compare(PositionAt(q.From)) <= 0 {
+			// The loop would ask for the same page forever.
+			return fmt.Errorf("a member's page does not advance beyond token %016x; see: cluster members", q.From.Token)
+		}
+		q.From = page.Next
+		keys += len(page.Keys)
+		if s.Progress != nil {
+			s.Progress(keys, int(q.From.Token/(math.MaxUint64/100)))
+		}
+	}
+}
+
+// savedTypes returns the types that a snapshot of the types only has, sorted.
+func savedTypes(p membership.Placement, only []string) []string {
+	isOmitted := func(typ string) bool {
+		return typ == "" || len(only) > 0 && !slices.Contains(only, strings.TrimSuffix(typ, protocol.SegmentSuffix))
+	}
+	// The placement does not list protocol.OutcomeType, which may have records of any type.
+	types := append(slices.DeleteFunc(slices.Collect(maps.Keys(p.Replicas)), isOmitted), protocol.OutcomeType)
+	return slices.Compact(slices.Sorted(slices.Values(append(types, only...))))
+}
