@@ -20,6 +20,8 @@ var chartRows = [][2]string{
 	{"durable/256", "Durable writes, 256 in flight"},
 	{"write/256", "Writes in memory, 256 in flight"},
 	{"messages/send", "Durable messages, 64 in flight"},
+	{"log/nats/many", "Appends to 1,000 logs"},
+	{"log/nats/one", "Appends to one log"},
 	{"workflow/1", "Workflows, 1 in flight"},
 	{"workflow/1/dbos", "Workflows, 1 in flight"},
 	{"workflow/256", "Workflows, 256 in flight"},
