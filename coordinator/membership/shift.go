@@ -173,9 +173,20 @@ func CountSteps(p *Placement, counts []Count) (out []Shift) {
 	return out
 }
 
-// CountsAfter returns the replica counts that a change leads to. A change that replaces the
-// running one inherits its counts for the types that it does not name itself.
-func (p *Placement) CountsAfter(c ChangeCommand) []Count { return countsWith(c.Replicas, p.Counts) }
+// CountsAfter returns the replica counts that a change leads to. The claims and the log segments of a type get
+// its count, unless the change names them too. A change that replaces the running one inherits its counts for
+// the other types.
+func (p *Placement) CountsAfter(c ChangeCommand) []Count {
+	var derived []Count
+	for _, x := range c.Replicas {
+		for _, suffix := range p.derivedSuffixes() {
+			if _, follows := p.takesCountOf(x.Type + suffix); follows && p.wasRegistered(x.Type+suffix) {
+				derived = append(derived, Count{Type: x.Type + suffix, Replicas: x.Replicas})
+			}
+		}
+	}
+	return countsWith(countsWith(c.Replicas, derived), p.Counts)
+}
 
 // countsWith merges two lists of replica counts and sorts the result by type. For a type that is
 // in both, counts overrides older.

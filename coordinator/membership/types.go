@@ -98,6 +98,16 @@ func (p *Placement) derivedSuffixes() []string {
 	return []string{ClaimSuffix, view.SegmentSuffix}
 }
 
+// takesCountOf returns the type from which typ is derived, if typ follows its replica count.
+func (p *Placement) takesCountOf(typ string) (base string, follows bool) {
+	for _, suffix := range p.derivedSuffixes() {
+		if base, isDerived := strings.CutSuffix(typ, suffix); isDerived {
+			return base, p.Cluster() >= upgrade.DerivedCounts
+		}
+	}
+	return "", false
+}
+
 // wasRegistered reports whether any member has ever registered an actor type.
 func (p *Placement) wasRegistered(typ string) bool {
 	_, ok := p.Replicas[typ]
@@ -165,7 +175,8 @@ func (p *draft) checkTypes(id string, types []Type) Result {
 			return reject(CodeTypes, "the program of member %s does not fit type %s in this cluster: %s", id, t.Name, why)
 		}
 		have := p.Count(t.Name)
-		conflicts := p.wasRegistered(t.Name) && t.Replicas != 0 && t.Replicas != have
+		_, follows := p.takesCountOf(t.Name) // then only the count of the other type is the program's choice
+		conflicts := p.wasRegistered(t.Name) && t.Replicas != 0 && t.Replicas != have && !follows
 		// Only a change may alter a count, because copies have to move. Binaries from before or
 		// after such a change must still be able to start.
 		if conflicts && !p.isFormerOrPlanned(t.Name, t.Replicas) {
@@ -207,6 +218,10 @@ func (p *draft) declareTypes(types []Type) (moves bool) {
 	for _, t := range types {
 		if _, used := next[t.Name]; !used {
 			next[t.Name] = t.Replicas
+			// The program may still name a former count. types is sorted, so next has base.
+			if base, follows := p.takesCountOf(t.Name); follows && next[base] != Pinned {
+				next[t.Name] = next[base]
+			}
 			moves = moves || CountOf(next, t.Name) != next[""]
 		}
 	}

@@ -56,3 +56,7 @@ const Logs = 3
 // WatchDeltas is the cluster version from which a watcher asks for only the pages that have changed. An
 // older owner would reject that request.
 const WatchDeltas = 3
+
+// DerivedCounts is the cluster version from which the claims and the log segments of a type follow its
+// replica count. An older member would plan other steps for the same change.
+const DerivedCounts = 3
