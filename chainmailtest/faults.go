@@ -19,7 +19,8 @@ func (c *Cluster) markDead(i int) *member {
 }
 
 // Stop stops members one after the other with Node.Close, as a planned restart does. Each member
-// hands its keys over first and stays on the ring. Restart starts it again.
+// hands its keys over first and stays on the ring. Restart starts it again. After Stop and Kill,
+// call Settle if the other members must have noticed.
 func (c *Cluster) Stop(which ...int) {
 	c.t.Helper()
 	c.checkIndexes("Stop", which...)
