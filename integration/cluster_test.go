@@ -156,6 +156,11 @@ func (c *cluster) end() {
 		if err := m.Stop(5 * time.Second); err != nil {
 			c.t.Error(err)
 		}
+		// The member survives it, and a caller that polls just tries again.
+		log, _ := os.ReadFile(m.Log()) // a member that has never started has none
+		if _, trace, found := bytes.Cut(log, []byte("http handler has panicked")); found {
+			c.t.Errorf("member %s: got a panic in an HTTP handler, want none%.2000s", m.ID, trace)
+		}
 		if c.t.Failed() {
 			c.t.Logf("member %s said:\n%s", m.ID, m.Tail(3))
 		}

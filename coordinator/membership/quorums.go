@@ -2,9 +2,21 @@ package membership
 
 import (
 	"iter"
+	"slices"
 
 	"chainmail/internal/rings"
 )
+
+// ReplicaCounts returns the distinct replica counts of the types that are not pinned, in ascending order.
+func (p *Placement) ReplicaCounts() (counts []int) {
+	for typ := range p.Replicas { // its values include 0 for the default
+		if n := p.Count(typ); n != Pinned {
+			counts = append(counts, n)
+		}
+	}
+	slices.Sort(counts)
+	return slices.Compact(counts)
+}
 
 // ReplicaSets returns the set of n replicas of each range of the base ring. The caller must not
 // modify them.

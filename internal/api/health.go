@@ -107,7 +107,7 @@ func (l *problemList) addUnavailableKeys(f facts) {
 	slices.Sort(missing)
 	isMissing := func(id string) bool { return slices.Contains(missing, id) }
 	var available, unavailable int // replica sets
-	for _, n := range slices.Compact(slices.Sorted(maps.Values(f.placement.Replicas))) {
+	for _, n := range f.placement.ReplicaCounts() {
 		for set := range f.placement.ReplicaSets(n) {
 			if membership.HasMajority(set, isMissing) {
 				available++

@@ -102,7 +102,7 @@ func TestMostUrgentProblemIsFirst(t *testing.T) {
 // withReplicas gives the keys of f three replicas, and those of the type cache the given number.
 func withReplicas(f *facts, cache int) {
 	f.placement.Ring = ring.Params{Hash: ring.HashV1, VNodes: 4}
-	f.placement.Replicas = map[string]int{"": 3, "cache": cache}
+	f.placement.Replicas = map[string]int{"": 3, "cache": cache, "default": 0, "printer": membership.Pinned}
 	for i := range f.placement.Base {
 		f.placement.Base[i].Weight = 1
 	}
@@ -116,6 +116,7 @@ func TestUnavailableKeysPrecedeRaft(t *testing.T) {
 		{"No key answers at member a: members b and c are unreachable", 2, 3},
 		{"Some keys do not answer at member a: member b is unreachable", 1, 1},
 		{"Member a reaches no leader", 1, 3},
+		{"Member a reaches no leader", 0, 3},
 	} {
 		f := healthyFacts()
 		withReplicas(&f, c.ofCache)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -166,7 +165,7 @@ func staysDown(m admin.MemberStatus) bool {
 // setWithoutMajority returns a replica set of a type with three or more replicas that has an affected
 // member, and no majority without the missing ones. It returns nil if there is none.
 func setWithoutMajority(p *membership.Placement, isAffected, isMissing func(id string) bool) []string {
-	for _, n := range slices.Compact(slices.Sorted(maps.Values(p.Replicas))) {
+	for _, n := range p.ReplicaCounts() {
 		if n < 3 {
 			continue
 		}

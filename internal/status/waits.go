@@ -2,7 +2,6 @@ package status
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -273,7 +272,7 @@ func (v *view) isNeededForQuorum(id string) bool {
 		v.withoutQuorum = map[string]bool{}
 		unavailable := UnavailableReplicas(v.p)
 		isMissing := func(id string) bool { return slices.Contains(unavailable, id) }
-		for _, n := range slices.Compact(slices.Sorted(maps.Values(v.p.Replicas))) {
+		for _, n := range v.p.ReplicaCounts() {
 			for set := range v.p.ReplicaSets(n) {
 				if membership.HasMajority(set, isMissing) {
 					continue
