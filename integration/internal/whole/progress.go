@@ -220,6 +220,13 @@ func (w *world) needsSlowLink(from, owner string, replicas []string) bool {
 	return slices.ContainsFunc(replicas, tooSlow) && !w.majority(owner, replicas)
 }
 
+// hasFaultyDisk reports whether the disk of a member hangs or fails now.
+func (w *world) hasFaultyDisk(m *member) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.members[w.indexOf(m.id)].diskFaulty
+}
+
 // serves reports whether a member has been ready since it was started, is not about to stop, and
 // has a disk that works.
 func (m *member) serves() bool { return m.up && m.ready && !m.stopping && !m.diskFaulty && !m.diskFull }
