@@ -57,6 +57,10 @@ const Logs = 3
 // older owner would reject that request.
 const WatchDeltas = 3
 
+// DerivedCounts is the cluster version from which the claims and the log segments of a type follow its
+// replica count. An older member would plan other steps for the same change.
+const DerivedCounts = 3
+
 // BucketDigests is the cluster version from which a snapshot file has an index, and an incremental one has
 // whole buckets. An older binary could not restore it.
 const BucketDigests = 4
