@@ -2,16 +2,11 @@ package chainmail
 
 import (
 	"context"
-	"fmt"
-	"time"
 
 	"chainmail/admin"
-	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/messages"
-	"chainmail/internal/raw"
-	"chainmail/internal/scan"
 )
 
 // Messages is the operator's interface to the durable messages of a cluster; see actor.Send. It is safe for
@@ -28,10 +23,10 @@ type Messages interface {
 	DiscardQueue(ctx context.Context, from, to admin.Address) error
 
 	// Pause stops the delivery of all messages until Resume. Handlers can still send some. Calls with a new
-	// idempotency key fail with rpc.ErrUnavailable, and repeats with rpc.ErrUnknownOutcome. Pause before you
-	// restore keys that exchange messages. Both methods need a Raft leader, and may also fail as those of
-	// Coordinator do.
+	// idempotency key fail with rpc.ErrUnavailable, and repeats with rpc.ErrUnknownOutcome. Both methods
+	// need a Raft leader, and may also fail as those of Coordinator do.
 	Pause(ctx context.Context) error
+	// Resume also ends the pauses of restores. A restore that is still running then fails.
 	Resume(ctx context.Context) error
 }
 
@@ -64,37 +59,6 @@ func (d delivery) ask(ctx context.Context, shown string, q protocol.Request) err
 	return err
 }
 
-func (d delivery) Pause(ctx context.Context) error {
-	if err := d.n.self.ControlDelivery(ctx, membership.DeliveryCommand{Pause: true}); err != nil {
-		return err
-	}
-	if err := d.awaitReplicas(ctx); err != nil {
-		return fmt.Errorf("wait until all keys have paused: %w", err)
-	}
-	return nil
-}
+func (d delivery) Pause(ctx context.Context) error { return d.n.self.PauseDelivery(ctx) }
 
-// resumeTimeout limits how long Resume waits for the other members.
-const resumeTimeout = time.Second
-
-func (d delivery) Resume(ctx context.Context) error {
-	if err := d.n.self.ControlDelivery(ctx, membership.DeliveryCommand{Resume: true}); err != nil {
-		return err
-	}
-	// An owner that has not learned of it would refuse the caller's next call with an idempotency key.
-	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
-	defer cancel()
-	_ = d.awaitReplicas(ctx) // delivery has resumed, even if some keys are unavailable
-	return nil
-}
-
-// awaitReplicas waits until a majority of each replica set has this member's placement, which a listing
-// does. An owner with an older one cannot commit from then on.
-func (d delivery) awaitReplicas(ctx context.Context) error {
-	for _, typ := range scan.StoredTypes(d.n.coord.Placement()) {
-		if _, err := d.n.scanner.List(ctx, raw.ListQuery{Type: typ}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func (d delivery) Resume(ctx context.Context) error { return d.n.self.ResumeDelivery(ctx) }

@@ -408,8 +408,8 @@ func (c *Coordinator) SetPhase(ctx context.Context, incarnation, start uint64, p
 }
 
 // ControlDelivery pauses or resumes the delivery of durable messages, or begins or ends a
-// snapshot. It returns the version of the placement that reflects cmd. This member may not have
-// that placement yet.
+// snapshot or a restore. It returns the version of the placement that reflects cmd. This member may
+// not have that placement yet.
 func (c *Coordinator) ControlDelivery(ctx context.Context,
 	cmd membership.DeliveryCommand) (version uint64, err error) {
 	r, err := c.proposeInOrder(ctx, membership.Command{Delivery: &cmd})

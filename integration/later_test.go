@@ -79,8 +79,8 @@ func (c *cluster) checkRefusesSnapshot(older, newer string) {
 	} else {
 		c.t.Logf("the older program refuses the snapshot:\n%s", talk)
 	}
-	// A restore pauses all deliveries before it writes.
-	if after := c.placement().Delivery; after.Paused || after.Resumed != before.Resumed {
+	// A restore pauses delivery before it writes.
+	if after := c.placement().Delivery; after.HasPause() || after.Resumed != before.Resumed {
 		c.t.Errorf("got the delivery %+v after the refusal, want that nothing has paused it", after)
 	}
 	if _, talk, code := runProgram(c.t, newer, c, restore...); code != 0 {

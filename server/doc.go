@@ -45,5 +45,6 @@
 //	import.go, watch.go, log.go, index.go   kv import, watch, actors log and index
 //	messages.go, workflow.go, topic.go      messages, workflow and topic
 //	snapshot.go, restore.go                 snapshot
+//	restorepause.go                         what a restore pauses
 //	kubernetes.go, kubeapi.go               what the Helm chart runs in its pods
 package server

@@ -172,11 +172,14 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	}
 	r := restorer{cli: c, client: cl, options: o, clusterVersion: version, hasMethod: hasMethod, wasPaused: p.Delivery.Paused,
 		done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing)), flaw: x.flaw()}}
-	// restoreAll resumes what it pauses, so it must not touch a pause that was there before. A single
-	// key is restored in one write, and needs no pause, unless an imported record could send it a call before.
-	// Nor may the key of a log send to segments that are not restored yet.
-	needsPause := (len(args) < 3 || x.hasImports || x.hasType(protocol.IsSegmentType)) && !p.Delivery.Paused && !o.DryRun
-	if err := r.restoreAll(ctx, x, want, needsPause); err != nil {
+	pause := planPause(&p, x, args[1:])
+	switch {
+	case pause != nil && o.DryRun:
+		c.say("during the restore, %s", oneLine(pause.String()))
+	case pause != nil:
+		r.pause = pause
+	}
+	if err := r.restoreAll(ctx, x, want); err != nil {
 		return restored{}, err
 	}
 	out := r.done
@@ -185,9 +188,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	if o.DryRun {
 		return out, nil
 	}
-	if p.Delivery.Paused {
-		c.say("durable messages were paused before, and still are; when all keys are restored, run: cluster messages resume")
-	}
+	c.warnOfOtherPauses(p.Delivery, pause)
 	if out.Written > 0 {
 		// Restored keys are indexed again, and may share a unique value until that is done.
 		c.warnOfUniqueIndexes(ctx, cl, args[1:])
@@ -259,24 +260,23 @@ type restorer struct {
 	options        api.RestoreOptions
 	clusterVersion int // of the snapshot's pages
 	hasMethod      snapshot.HasMethod
-	wasPaused      bool // the delivery of durable messages, before the restore
+	wasPaused      bool          // by "messages pause", before the restore
+	pause          *restorePause // nil if the restore has none of its own
 
 	mu   sync.Mutex
 	done restored
 }
 
-// restoreAll restores the keys of a verified file that want selects. If pause is true, it pauses
-// the delivery of durable messages meanwhile, so that none reaches a key that is not restored yet.
-func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapshot.Key) bool, pause bool) error {
-	control := func(route api.Route[api.NoBody, struct{}]) error {
+// restoreAll restores the keys of a verified file that want selects, under r.pause.
+func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapshot.Key) bool) error {
+	control := func(step func(context.Context, *api.Client) error) error {
 		ctx, done := context.WithTimeout(ctx, r.timeout)
 		defer done()
-		_, err := route.Call(ctx, r.client, nil)
-		return err
+		return step(ctx, r.client)
 	}
 	var err error
-	if pause {
-		err = control(api.PauseMessages)
+	if r.pause != nil {
+		err = control(r.pause.begin)
 	}
 	// The records of outcomes come first. A restored actor may get the repeat of a call with an
 	// idempotency key, which would otherwise count as new.
@@ -293,13 +293,16 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 		err = r.restore(ctx, x.File, r.options, func(k snapshot.Key) bool { return protocol.IsSegmentType(k.Type) && want(k) })
 	}
 	// After an error, messages stay paused, because some keys are not restored yet.
-	if err == nil && pause {
-		err = control(api.ResumeMessages)
+	if err == nil && r.pause != nil {
+		err = control(r.pause.end)
 	}
 	if err != nil && !r.options.DryRun {
 		hint := afterProxyHint(err, repeatHint(r.options))
-		if pause || r.wasPaused {
+		switch {
+		case r.wasPaused || r.pause != nil && r.pause.isShared:
 			hint += "; durable messages stay paused until you run: cluster messages resume"
+		case r.pause != nil && !isStale(err):
+			hint += "; until then, " + oneLine(r.pause.String()) + ", unless you give up with: cluster messages resume"
 		}
 		return fail(exitFailed, hint, "%s restored: %w", plural.Of(r.done.Written, "key was", "keys were"), err)
 	}
@@ -364,7 +367,7 @@ func (r *restorer) restore(ctx context.Context, path string, o api.RestoreOption
 }
 
 func (r *restorer) send(ctx context.Context, keys []snapshot.Key, o api.RestoreOptions) error {
-	n, err := r.client.Restore(ctx, keys, r.clusterVersion, o)
+	n, err := r.client.Restore(ctx, keys, r.clusterVersion, r.pause.id(), o)
 	if err != nil {
 		others := plural.Of(len(keys)-1, "more key", "more keys")
 		return fmt.Errorf("%s/%s and %s: %w", keys[0].Type, keys[0].Key, others, err)

@@ -113,10 +113,10 @@ func TestSnapshotHasClusterVersion(t *testing.T) {
 	m.expect(exitFailed, "cluster upgrade finalize", "snapshot restore foreign")
 	client := api.NewClient([]string{m.url}, "", nil)
 	keys := []snapshot.Key{{Type: "kv", Key: "b", Pages: map[string][]byte{"v": {1}}}}
-	if _, err := client.Restore(t.Context(), keys, upgrade.Supported().Newest, api.RestoreOptions{}); err == nil {
+	if _, err := client.Restore(t.Context(), keys, upgrade.Supported().Newest, "", api.RestoreOptions{}); err == nil {
 		t.Error("a member has restored pages of a version that is not finalized")
 	}
-	if d := coordinator.Of(m.node).Placement().Delivery; d.Paused || d.Resumed != resumed {
+	if d := coordinator.Of(m.node).Placement().Delivery; d.HasPause() || d.Resumed != resumed {
 		t.Errorf("got %+v, want that the refused restore has paused nothing", d)
 	}
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -27,10 +28,14 @@ func (m onlyMember) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // begin starts a command at m0. The result waits for its end, and checks its exit code and output.
 func (s *scene) begin(line string) (expect func(wantCode int, wants ...string)) {
+	return s.beginOver(s.t.Context(), onlyMember{s.Node(0)}, line)
+}
+
+func (s *scene) beginOver(ctx context.Context, members http.RoundTripper, line string) func(wantCode int, wants ...string) {
 	var out strings.Builder
 	code := make(chan int, 1)
-	c := cliOver(onlyMember{s.Node(0)}, &out, &out)
-	go func() { code <- c.run(s.t.Context(), strings.Fields(line+" --http-addr inside://localhost")) }()
+	c := cliOver(members, &out, &out)
+	go func() { code <- c.run(ctx, strings.Fields(line+" --http-addr inside://localhost")) }()
 	return func(wantCode int, wants ...string) {
 		s.t.Helper()
 		select {

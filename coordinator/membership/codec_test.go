@@ -68,6 +68,8 @@ func samples() map[string]membership.Command {
 			Samples:     []membership.Sample{{Type: "account", Index: "mail", Schema: 1, Field: "Mail", Hash: 1<<63 + 5}},
 			Conversions: []membership.Conversion{{Type: "account", From: 1, To: 2, Changes: []string{"Mail"}}}}},
 		"rebuilt": {At: 17, Rebuilt: &membership.Build{Type: "account", Index: "mail", Number: 2}},
+		"restore": {At: 18, Delivery: &membership.DeliveryCommand{EndRestore: "q",
+			BeginRestore: &membership.RunningRestore{ID: "r", Types: []string{"account"}, Key: "ada", Began: 18}}},
 		"upgrade": {At: 15, Upgrade: &membership.Upgrade{To: 2}},
 	}
 }
@@ -117,7 +119,8 @@ func samplePlacement() *membership.Placement {
 			Retired: []membership.Field{{Of: membership.OfMessage + "pay", Path: "Note", Kind: "string"}}}},
 		Schemas: map[string]int{"account": 1},
 		Delivery: membership.Delivery{Paused: true, Resumed: 4, ImportsUntil: 5,
-			Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}}}}
+			Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}},
+			Restores:  []membership.RunningRestore{{ID: "r", Types: []string{"account"}, Key: "ada", Began: 18}}}}
 }
 
 // golden compares data with a file in testdata. With -update, it writes the file if there is none.

@@ -9,12 +9,14 @@ import (
 // paused, and which backup snapshots are being taken. Package internal/actors/messages explains why
 // restores need a pause, and what keys do while a snapshot runs.
 type Delivery struct {
-	Paused    bool              `json:"paused,omitempty"`
+	Paused    bool              `json:"paused,omitempty"`  // for all keys, by an operator; see also Restores
 	Resumed   uint64            `json:"resumed,omitempty"` // version at which the last pause ended
 	Snapshots []RunningSnapshot `json:"snapshots,omitempty"`
 	// ImportsUntil is when the last outcome expires that a restore has imported from store format 7, as
 	// Unix time in nanoseconds. Until then, calls with an idempotency key look for one.
 	ImportsUntil uint64 `json:"imports_until,omitempty,string" since:"2"`
+
+	Restores []RunningRestore `json:"restores,omitempty" since:"4"`
 }
 
 // RunningSnapshot identifies a snapshot of the keys' states that is being taken for a backup. It
@@ -26,11 +28,14 @@ type RunningSnapshot struct {
 }
 
 // DeliveryCommand pauses or resumes the delivery of durable messages, begins or ends a backup
-// snapshot, or raises Delivery.ImportsUntil. Exactly one field is set.
+// snapshot or a restore, or raises Delivery.ImportsUntil. Exactly one field is set.
 type DeliveryCommand struct {
-	Pause, Resume              bool   `json:",omitempty"`
+	Pause, Resume              bool   `json:",omitempty"` // Resume also ends all restores
 	BeginSnapshot, EndSnapshot string `json:",omitempty"` // RunningSnapshot.ID
 	ImportsUntil               uint64 `json:",omitempty" since:"2"`
+
+	BeginRestore *RunningRestore `json:",omitempty" since:"4"`
+	EndRestore   string          `json:",omitempty" since:"4"` // RunningRestore.ID
 }
 
 const (
@@ -38,8 +43,8 @@ const (
 	// died.
 	SnapshotTTL = 24 * time.Hour
 	// maxSnapshots is the number of snapshots that can run at once. One more ends the oldest.
-	maxSnapshots  = 4
-	maxSnapshotID = 64 // bytes
+	maxSnapshots = 4
+	maxRunningID = 64 // bytes, for a snapshot or a restore
 )
 
 // Snapshot returns the running snapshot with the given ID, and whether there is one.
@@ -50,17 +55,30 @@ func (d *Delivery) Snapshot(id string) (RunningSnapshot, bool) {
 	return RunningSnapshot{}, false
 }
 
+// isForPause reports whether c begins or ends a pause.
+func (c *DeliveryCommand) isForPause() bool {
+	return c.Pause || c.Resume || c.BeginRestore != nil || c.EndRestore != ""
+}
+
 func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
 	d := &p.Delivery
 	_, isRunning := d.Snapshot(c.BeginSnapshot + c.EndSnapshot)
 	switch {
-	case len(c.BeginSnapshot) > maxSnapshotID:
+	case len(c.BeginSnapshot) > maxRunningID:
 		return invalid("the ID of a snapshot has %d bytes; at most %d are allowed",
-			len(c.BeginSnapshot), maxSnapshotID)
+			len(c.BeginSnapshot), maxRunningID)
 	case c.Pause && !d.Paused:
 		d.Paused = true
-	case c.Resume && d.Paused:
+	case c.Resume && d.HasPause():
 		d.Paused = false
+		d.Restores = nil
+		d.Resumed = p.Version + 1
+	case c.BeginRestore != nil && !d.HasRestore(c.BeginRestore.ID):
+		if r := d.beginRestore(*c.BeginRestore, at); r.Code != CodeOK {
+			return r
+		}
+	case d.HasRestore(c.EndRestore):
+		d.Restores = slices.DeleteFunc(slices.Clone(d.Restores), func(r RunningRestore) bool { return r.ID == c.EndRestore })
 		d.Resumed = p.Version + 1
 	case c.BeginSnapshot != "" && !isRunning:
 		kept := d.Snapshots[max(len(d.Snapshots)+1-maxSnapshots, 0):]

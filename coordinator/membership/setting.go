@@ -20,7 +20,7 @@ func (c Command) Setting() string {
 		return "removals suspend"
 	case c.Limits != nil:
 		return "limits"
-	case c.Delivery != nil && (c.Delivery.Pause || c.Delivery.Resume):
+	case c.Delivery != nil && c.Delivery.isForPause():
 		return "messages pause"
 	case c.Upgrade != nil && c.Upgrade.DropIndex != "":
 		return "unique indexes"

@@ -18,7 +18,7 @@ func (p *Placement) View() *view.Placement {
 		Base: p.Base, Next: p.Next, Target: p.Target, Ring: p.Ring, Replicas: p.Replicas,
 		Kept: p.Kept, NextKept: p.NextKept(), NoSingles: !p.Single, SumKey: p.SumKey,
 		Rate: p.Limits.Rate, CPUPercent: p.Limits.CPUPercent, Lost: p.LostAt(),
-		Delivery: view.Delivery{Paused: p.Delivery.Paused, Resumed: p.Delivery.Resumed, ImportsUntil: p.Delivery.ImportsUntil},
+		Delivery: p.Delivery.View(),
 	}
 	if p.Shift != nil { // no other step changes a replica count
 		v.NextReplicas = p.NextReplicas()
@@ -30,9 +30,6 @@ func (p *Placement) View() *view.Placement {
 			Leaving: m.State == Leaving || m.State == Draining || m.State == Left,
 			Drained: m.Drained && m.Down, // only then, because each change of a member makes the cores review their keys
 		})
-	}
-	for _, s := range p.Delivery.Snapshots {
-		v.Delivery.Snapshots = append(v.Delivery.Snapshots, s.Version)
 	}
 	for _, s := range p.TypeSets {
 		set := view.TypeSet{ID: s.ID}

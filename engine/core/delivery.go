@@ -24,7 +24,7 @@ const fetchWait = 1000 * ms
 func (w *sweep) resumeDelivery(e *protocol.Entry) bool {
 	a := w.writerOf(e.Key)
 	switch {
-	case w.cluster.placement.Delivery.Paused:
+	case w.cluster.placement.Delivery.IsPaused(e.Key.Type, e.Key.Name):
 		// The messages stay in the index, where a scan finds them after the pause.
 	case a == nil:
 		return !w.canRun(e.Key) || w.start(e.Key, protocol.ResumeMethod)

@@ -98,7 +98,7 @@ func TestLargestState(t *testing.T) {
 	if _, err := put.Ask(ctx, c, "k", nil); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := cl.Restore(ctx, saved, 1, api.RestoreOptions{Overwrite: true}); n.Written != 1 || err != nil {
+	if n, err := cl.Restore(ctx, saved, 1, "", api.RestoreOptions{Overwrite: true}); n.Written != 1 || err != nil {
 		t.Fatalf("restored %+v, %v", n, err)
 	}
 	check("after a restore")

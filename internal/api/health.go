@@ -202,6 +202,15 @@ func (l *problemList) addCalls(f facts) {
 		l.add(levelBad, "delivery is paused, so durable messages, workflows and calls with an idempotency key wait",
 			"unless a restore is running or unfinished: cluster messages resume")
 	}
+	for _, r := range f.placement.Delivery.Restores {
+		keys := r.String()
+		if r.Key != "" {
+			keys = fmt.Sprintf("%s %q", r.Types[0], r.Key)
+		}
+		l.add(levelBad, fmt.Sprintf("a restore has paused delivery for %s since %s, so durable messages and calls "+
+			"with an idempotency key wait there", keys, time.UnixMilli(r.Began).UTC().Format(time.RFC3339)),
+			"if the restore was interrupted, run it again; to give it up: cluster messages resume")
+	}
 	if i := slices.IndexFunc(f.activity.Members, func(m admin.MemberStatus) bool { return m.Overload != "" }); i >= 0 {
 		m := f.activity.Members[i]
 		l.add(levelBad, "calls at member "+m.ID+" are refused for overload: "+m.Overload,

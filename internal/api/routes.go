@@ -391,6 +391,18 @@ var (
 		query:   timeoutOnly,
 		retry:   retryAlways,
 	})
+	BeginRestore = jsonRoute((*actorHandlers).beginRestore, route{
+		pattern: "POST /v1/snapshot/restore:begin", name: "beginRestore", right: Operate, tag: snapshotsTag,
+		summary: "Pause delivery for the keys that a restore will write",
+		query:   timeoutOnly,
+		retry:   retrySetting,
+	})
+	EndRestore = jsonRoute((*actorHandlers).endRestore, route{
+		pattern: "POST /v1/snapshot/restore:end", name: "endRestore", right: Operate, tag: snapshotsTag,
+		summary: "End the pause of a restore",
+		query:   timeoutOnly,
+		retry:   retrySetting,
+	})
 )
 
 // Durable messages, workflows and indexes.

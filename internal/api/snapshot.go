@@ -51,6 +51,8 @@ type RestoreRequest struct {
 	RestoreOptions
 	// ClusterVersion is that of the snapshot's file; see pageVersion.
 	ClusterVersion pageVersion `json:"cluster_version,omitempty"`
+	// Pause is the ID of a membership.RunningRestore, or "". If that has ended, no key is written.
+	Pause string `json:"pause,omitempty"`
 }
 
 // RestoreOptions say what a restore may do.
@@ -144,9 +146,36 @@ func (h *actorHandlers) checkPageVersion(ctx context.Context, want int) error {
 	return CheckRestore(want, p.Cluster())
 }
 
+func (h *actorHandlers) beginRestore(ctx context.Context, _ *http.Request, q membership.RunningRestore) (struct{}, error) {
+	return struct{}{}, member.Of(h.node).BeginRestore(ctx, q)
+}
+
+func (h *actorHandlers) endRestore(ctx context.Context, _ *http.Request, q membership.RunningRestore) (struct{}, error) {
+	return struct{}{}, member.Of(h.node).EndRestore(ctx, q.ID)
+}
+
+// checkPause returns an error if a restore has lost its pause. Messages would then reach keys that it overwrites.
+func (h *actorHandlers) checkPause(ctx context.Context, id string) error {
+	log := coordinator.Of(h.node)
+	if id == "" || log.Placement().Delivery.HasRestore(id) {
+		return nil
+	}
+	p, err := log.LeaderPlacement(ctx) // this member's may not have the pause yet
+	switch {
+	case err != nil:
+		return problem("unavailable", "member %s cannot learn whether delivery is paused: %v", h.node.ID(), err)
+	case !p.Delivery.HasRestore(id):
+		return problem("stale", "an operator has resumed delivery, or another restore of the same keys has begun")
+	}
+	return nil
+}
+
 // restore writes a batch of keys from a snapshot. It is safe to repeat.
 func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreRequest) (Restored, error) {
 	if err := h.checkPageVersion(ctx, q.ClusterVersion.number()); err != nil {
+		return Restored{}, err
+	}
+	if err := h.checkPause(ctx, q.Pause); err != nil {
 		return Restored{}, err
 	}
 	var call calls.Call
@@ -235,9 +264,10 @@ func (c *Client) Snapshot(ctx context.Context, q snapshot.Query, clusterVersion 
 }
 
 // Restore restores a batch of keys from a snapshot with the given cluster version, as far as o allows.
-func (c *Client) Restore(ctx context.Context, keys []snapshot.Key, clusterVersion int, o RestoreOptions,
+// For pause, see RestoreRequest.
+func (c *Client) Restore(ctx context.Context, keys []snapshot.Key, clusterVersion int, pause string, o RestoreOptions,
 ) (out Restored, err error) {
-	q := RestoreRequest{Keys: snapshot.Pack(keys), RestoreOptions: o, ClusterVersion: newPageVersion(clusterVersion)}
+	q := RestoreRequest{Keys: snapshot.Pack(keys), RestoreOptions: o, ClusterVersion: newPageVersion(clusterVersion), Pause: pause}
 	request := sharedRequest{id: coordinator.NewKey()}
 	send := func(ctx context.Context) error {
 		out, err = restoreKeys.Call(context.WithValue(ctx, sharedRequestKey{}, request), c, q)

@@ -129,7 +129,7 @@ func TestLateAttemptRestoresNoDeletedKey(t *testing.T) {
 		client := NewClient([]string{"localhost"}, "", nil)
 		client.http.Transport = network
 		keys := []snapshot.Key{{Type: "kv", Key: "k", Pages: map[string][]byte{"v": nil}}}
-		if got, err := client.Restore(t.Context(), keys, 1, RestoreOptions{}); err != nil || got.Written != 1 {
+		if got, err := client.Restore(t.Context(), keys, 1, "", RestoreOptions{}); err != nil || got.Written != 1 {
 			t.Fatalf("got %+v, %v, want one key written", got, err)
 		}
 		if _, err := kv.New(c).Delete(t.Context(), "k"); err != nil {

@@ -127,12 +127,12 @@ const maxExplained = 256
 func explainQueues(ctx context.Context, r *Scanner, heads []admin.Message) {
 	ctx, done := context.WithTimeout(ctx, requestTimeout)
 	defer done()
-	isPaused := r.Log.Placement().Delivery.Paused
+	d := r.Log.Placement().Delivery.View()
 	explain := func(ctx context.Context, m admin.Message) (string, error) {
 		if m.Why != "" { // it cannot be decoded, so its receiver is not known
 			return m.Why, nil
 		}
-		if isPaused {
+		if d.IsPaused(m.From.Type, m.From.Key) || d.IsPaused(m.To.Type, m.To.Key) {
 			return "delivery is paused", nil
 		}
 		from, to := protocol.Key{Type: m.From.Type, Name: m.From.Key}, protocol.Key{Type: m.To.Type, Name: m.To.Key}

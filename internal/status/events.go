@@ -129,6 +129,8 @@ func differences(old, p *membership.Placement) (out []string) {
 	if p.Delivery.Paused != old.Delivery.Paused {
 		add("delivery of durable messages is %s", map[bool]string{true: "paused", false: "resumed"}[p.Delivery.Paused])
 	}
+	out = append(out, restoresOnlyIn(&old.Delivery, &p.Delivery, "the pause for a restore of %s has ended")...)
+	out = append(out, restoresOnlyIn(&p.Delivery, &old.Delivery, "delivery is paused for a restore of %s")...)
 	out = append(out, changes(old.Changes(), p.Changes())...)
 	sameStep := p.Running != nil && old.Running != nil && p.Running.ID == old.Running.ID && p.Running.StepDone == old.Running.StepDone
 	if sameStep && old.Stage == membership.StageSwitch && p.Stage == membership.StageCopy {
@@ -144,6 +146,16 @@ func differences(old, p *membership.Placement) (out []string) {
 			add("the ring has %s, %d too few for the replicas that keys are to have", plural.Of(len(p.Base), "member", "members"), is)
 		} else {
 			add("the ring has enough members for all replicas again")
+		}
+	}
+	return out
+}
+
+// restoresOnlyIn formats the restores that a has, and b lacks.
+func restoresOnlyIn(a, b *membership.Delivery, format string) (out []string) {
+	for _, r := range a.Restores {
+		if !b.HasRestore(r.ID) {
+			out = append(out, fmt.Sprintf(format, r))
 		}
 	}
 	return out

@@ -82,7 +82,7 @@ var (
 	metricPending     = gauge("message_pending_copies", "Copies stored here whose keys are delivering or receiving durable messages.")
 	metricLongestWait = gauge("message_wait_seconds", "Longest recent wait of a durable message whose sender this member owns.")
 	metricDeadLetters = gauge("dead_letters", "Dead letters in the copies stored here. Each replica counts them.")
-	metricPaused      = gauge("message_delivery_paused", "1 while a restore or an operator has paused durable messages.")
+	metricPaused      = gauge("message_delivery_paused", "1 while a restore or an operator has paused durable messages, for any type.")
 	metricLateness    = gauge("reminder_lateness_seconds", "Longest recent delay of a reminder on this member.")
 	metricWorkflows   = counter("workflow_events_total",
 		"Runs that have started, succeeded, failed, paused, or were canceled or terminated here, and step attempts "+
@@ -249,7 +249,7 @@ func (r *Reporter) actors(put func(*Metric, float64, ...string)) {
 	put(metricLateness, s.Lateness(now).Seconds())
 	put(metricPending, float64(r.Store.Totals().Pending))
 	put(metricDeadLetters, float64(r.Store.Totals().DeadLetters))
-	put(metricPaused, boolValue(r.Log.Placement().Delivery.Paused))
+	put(metricPaused, boolValue(r.Log.Placement().Delivery.HasPause()))
 }
 
 func (r *Reporter) store(put func(*Metric, float64, ...string)) {

@@ -64,3 +64,7 @@ const DerivedCounts = 3
 // BucketDigests is the cluster version from which a snapshot file has an index, and an incremental one has
 // whole buckets. An older binary could not restore it.
 const BucketDigests = 4
+
+// RestorePauses is the cluster version from which a restore pauses delivery only for its own keys. An older
+// member would go on delivering to them.
+const RestorePauses = 4

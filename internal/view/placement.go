@@ -173,10 +173,25 @@ type Delivery struct {
 	Snapshots []uint64 `json:"Snapshots"` // the versions at which the running snapshots began
 	// ImportsUntil is when the last imported outcome expires, as Unix time in nanoseconds.
 	ImportsUntil uint64 `json:"ImportsUntil,omitempty"`
+	// PausedKeys are those for which restores have paused delivery, even if Paused is false.
+	PausedKeys []PausedKeys `json:"PausedKeys,omitempty"`
+}
+
+// PausedKeys stands for one key, or for all keys of a type if Name is "".
+type PausedKeys struct {
+	Type string `json:"Type"`
+	Name string `json:"Name"`
+}
+
+// IsPaused reports whether delivery is paused for the key of an actor.
+func (d *Delivery) IsPaused(typ, name string) bool {
+	return d.Paused || slices.ContainsFunc(d.PausedKeys, func(p PausedKeys) bool {
+		return p.Type == typ && (p.Name == "" || p.Name == name)
+	})
 }
 
 // Equal reports whether d and o are the same.
 func (d *Delivery) Equal(o *Delivery) bool {
 	return d.Paused == o.Paused && d.Resumed == o.Resumed && slices.Equal(d.Snapshots, o.Snapshots) &&
-		d.ImportsUntil == o.ImportsUntil
+		d.ImportsUntil == o.ImportsUntil && slices.Equal(d.PausedKeys, o.PausedKeys)
 }

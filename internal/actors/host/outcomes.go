@@ -34,7 +34,7 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 		outcome = found.outcome
 	}
 	switch {
-	case now < outcome.ExpiresAt() && e.Delivery.Paused:
+	case now < outcome.ExpiresAt() && messages.IsPaused(e):
 		// The caller may be a run that is restored already, and this actor may be next. The run would
 		// then go on without the effect.
 		return failed(e, protocol.Errorf(protocol.AppUnknown, "a restore may still undo the call with this idempotency "+
@@ -46,7 +46,7 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 		// The sender could not decode the message, so the call may be answered but must not run.
 		return h.interceptDuplicate(h.incomingContext(e), e,
 			failed(e, protocol.Errorf(protocol.AppBadBody, "the message for %s of %s cannot be decoded", e.Method, e.Key)))
-	case e.Delivery.Paused: // the outcome may be in a snapshot that is being restored
+	case messages.IsPaused(e): // the outcome may be in a snapshot that is being restored
 		return failed(e, protocol.Errorf(protocol.AppUnavailable,
 			"calls with an idempotency key wait for a restore; if none is running, run: cluster messages resume"))
 	case h.awaitsExpiry(e): // only its late reminders may see the state of an expired key

@@ -61,7 +61,7 @@ func (h *Host) runMoveOutcomes(e *protocol.Execute) *protocol.Executed {
 	if err != nil {
 		return failed(e, err)
 	}
-	if e.Delivery.Paused { // nothing could be removed, so the same records would be written again and again
+	if messages.IsPaused(e) { // nothing could be removed, so the same records would be written again and again
 		return waitsForSnapshot(e)
 	}
 	// An outcome that cannot be removed at this version stays, and is saved again later.

@@ -242,8 +242,9 @@ func (s segment) serveRead(e *protocol.Execute) ([]byte, error) {
 		batches = collect(r.at, q.Offset, q.Backward, maxReadBytes)
 		batches = slices.DeleteFunc(batches, func(b Batch) bool { return b.Offset >= q.End })
 	}
+	isPaused := e.Delivery.IsPaused(strings.TrimSuffix(e.Key.Type, protocol.SegmentSuffix), owner)
 	// This member may not know yet of a pause that the key's owner knows of.
-	if len(batches) == 0 && (e.Delivery.Paused || e.Version < q.Version) {
+	if len(batches) == 0 && (isPaused || e.Version < q.Version) {
 		return nil, protocol.Errorf(protocol.AppUnavailable, "the segment of a log lacks offset %d while durable messages "+
 			"are paused; finish the restore, or run: cluster messages resume", q.Offset)
 	}

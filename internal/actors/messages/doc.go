@@ -46,6 +46,7 @@
 // an older version, see protocol.Delivery. This is the algorithm of Lai and Yang, "On distributed snapshots"
 // (1987), with placement versions as colors.
 //
-// A restore writes keys at different times too. So delivery pauses while it runs. Afterwards, keys ignore
-// the answers that were given before it ended.
+// A restore writes keys at different times too. So while it runs, no step is taken in a queue that has one of its
+// keys at either end. That covers the segments of their logs, which exchange messages with no other key. Afterwards,
+// keys ignore the answers that were given before it ended.
 package messages

@@ -95,7 +95,7 @@ func (p *Endpoint) resume(e *protocol.Execute, env Env) {
 		if queue, _ := splitQueuePage(page.Name); queue != last {
 			if m, _, err := Parse(page.Name, page.Data); err != nil {
 				env.Log.Undecodable(e.Key)
-			} else {
+			} else if !isPausedWith(e, m.To) {
 				p.call(notification(e.Key, m.To), nil)
 			}
 			env.Stats.waiting.note(due.WallIn(page.Data), env.Now)
@@ -115,5 +115,13 @@ func (p *Endpoint) resume(e *protocol.Execute, env Env) {
 // snapshot or a restore inconsistent. version is the placement version at which the other key has
 // answered. The key must have saved its pre-images too. The package comment has the reasons.
 func MayStep(e *protocol.Execute, version uint64) bool {
-	return !e.Delivery.Paused && e.Delivery.Resumed <= version && version <= e.Version
+	return !IsPaused(e) && e.Delivery.Resumed <= version && version <= e.Version
+}
+
+// IsPaused reports whether an operator or a restore has paused delivery for the key of e.
+func IsPaused(e *protocol.Execute) bool { return e.Delivery.IsPaused(e.Key.Type, e.Key.Name) }
+
+// isPausedWith reports whether the messages between the key of e and another key must wait.
+func isPausedWith(e *protocol.Execute, other protocol.Key) bool {
+	return IsPaused(e) || e.Delivery.IsPaused(other.Type, other.Name)
 }

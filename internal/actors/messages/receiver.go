@@ -75,7 +75,7 @@ func (p *Endpoint) notified(e *protocol.Execute, from protocol.Key) {
 		s.notified = true
 		return
 	}
-	if len(in.waiting) >= maxWaiting || e.Delivery.Paused {
+	if len(in.waiting) >= maxWaiting || isPausedWith(e, from) {
 		return
 	}
 	if in.sessions == nil {
@@ -207,7 +207,7 @@ func (p *Endpoint) deliver(e *protocol.Execute, env Env) *protocol.Executed {
 		s.hasCursor = hasCursor
 		t.next = thenFetch
 		return answer(e, nil)
-	case c.Last != s.cursor.Last || !MayStep(e, s.version): // rule 1
+	case c.Last != s.cursor.Last || isPausedWith(e, s.from) || !MayStep(e, s.version): // rule 1
 		// A batch that was fetched with another cursor may have run already. A step that MayStep
 		// forbids would make a snapshot or a restore inconsistent.
 		return fail(e, protocol.AppUnavailable, "%s cannot run messages of %s at version %d", e.Key, s.from, e.Version)

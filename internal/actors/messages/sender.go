@@ -76,7 +76,7 @@ func (p *Endpoint) serveFetch(e *protocol.Execute, env Env) *protocol.Executed {
 		acked = 1 + slices.IndexFunc(head, func(page *protocol.Page) bool { return idOf(page) == f.Ack }) // rule 3
 	}
 	switch {
-	case e.Delivery.Paused || acked > 0 && !MayStep(e, f.Version):
+	case isPausedWith(e, f.Receiver) || acked > 0 && !MayStep(e, f.Version):
 		// Only the removal is a delivery step. But during a pause, nothing could run anyway.
 		return fail(e, protocol.AppUnavailable, "%s cannot hand out messages at version %d", e.Key, e.Version)
 	case acked == 0:

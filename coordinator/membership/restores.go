@@ -1,0 +1,79 @@
+package membership
+
+import (
+	"slices"
+
+	"chainmail/internal/plural"
+	"chainmail/internal/view"
+)
+
+// RunningRestore is the pause of delivery for the keys that one restore writes. It never expires, because
+// the keys of an interrupted restore disagree on which messages have run.
+type RunningRestore struct {
+	ID    string   `json:"id,omitempty" since:"4"`    // chosen by whoever restores
+	Types []string `json:"types,omitempty" since:"4"` // sorted; none stands for all
+	Key   string   `json:"key,omitempty" since:"4"`   // of the only type; "" stands for all
+	Began int64    `json:"began,omitempty" since:"4"` // Unix time in milliseconds
+}
+
+// maxRestores bounds the size of the placement, and the search that each delivery makes.
+const maxRestores = 256
+
+// String describes the paused keys. It omits the name of a key, because members log it.
+func (r RunningRestore) String() string {
+	types := plural.List(r.Types, ", ")
+	switch {
+	case len(r.Types) == 0:
+		return "all types"
+	case len(r.Types) > 1:
+		return "the types " + types
+	case r.Key != "":
+		return "one key of the type " + types
+	}
+	return "the type " + types
+}
+
+// HasSameKeys reports whether r and o pause the same keys.
+func (r RunningRestore) HasSameKeys(o RunningRestore) bool {
+	return slices.Equal(r.Types, o.Types) && r.Key == o.Key
+}
+
+// HasRestore reports whether the restore with the given ID has its pause.
+func (d *Delivery) HasRestore(id string) bool {
+	return slices.ContainsFunc(d.Restores, func(r RunningRestore) bool { return r.ID == id })
+}
+
+// HasPause reports whether an operator or a restore has paused delivery for any key.
+func (d *Delivery) HasPause() bool { return d.Paused || len(d.Restores) > 0 }
+
+// beginRestore adds the pause of a restore. It replaces one for the same keys, so that the repeat of an
+// interrupted restore ends that pause too.
+func (d *Delivery) beginRestore(r RunningRestore, at int64) Result {
+	others := slices.DeleteFunc(slices.Clone(d.Restores), r.HasSameKeys)
+	switch {
+	case r.ID == "" || len(r.ID) > maxRunningID:
+		return invalid("the ID of a restore has %d bytes; 1 to %d are allowed", len(r.ID), maxRunningID)
+	case r.Key != "" && len(r.Types) != 1:
+		return invalid("the restore of a key names %d types; name one", len(r.Types))
+	case len(others) >= maxRestores:
+		return invalid("%d restores are running or were interrupted; finish some first", len(others))
+	}
+	r.Began = at
+	d.Restores = append(others, r)
+	return Result{}
+}
+
+// View returns the engine's view of d.
+func (d *Delivery) View() view.Delivery {
+	v := view.Delivery{Paused: d.Paused, Resumed: d.Resumed, ImportsUntil: d.ImportsUntil}
+	for _, s := range d.Snapshots {
+		v.Snapshots = append(v.Snapshots, s.Version)
+	}
+	for _, r := range d.Restores {
+		v.Paused = v.Paused || len(r.Types) == 0
+		for _, typ := range r.Types {
+			v.PausedKeys = append(v.PausedKeys, view.PausedKeys{Type: typ, Name: r.Key})
+		}
+	}
+	return v
+}
