@@ -29,7 +29,7 @@ type model struct {
 	version int
 	values  map[string]string
 	writes  map[Bucket]uint32 // stands for the sum
-	// With rand, pages end at any key, and some buckets have no fingerprint.
+	// With rand, pages end at any key or range of tokens, and some buckets have no fingerprint.
 	rand      *rand.Rand
 	preImages map[string]string // in place of values, even in unchanged buckets; "" if the key did not exist
 
@@ -80,6 +80,10 @@ func (m *model) ReadChanges(_ context.Context, q Query) (p Page, _ error) {
 		last := keys[len(keys)-1]
 		p.More = true
 		p.Next = raw.SnapshotCursor{Token: uint64(Token(last)), Type: last.Type, Key: last.Key}
+		if start := bucketOfName(last.Key).Start(); after.Compare(start) < 0 && m.rand.IntN(2) == 0 {
+			keys = slices.DeleteFunc(keys, func(k Key) bool { return uint64(Token(k)) >= start.At })
+			p.Next = raw.SnapshotCursor{Token: start.At}
+		}
 	}
 	hasPreImage, isUnchanged := map[Bucket]bool{}, map[Bucket]bool{}
 	for name := range m.preImages {
@@ -219,6 +223,32 @@ func TestChainNeedsItsOwnFiles(t *testing.T) {
 	expect("c", "b has only what changed since a: file does not exist")
 	m.files["b"] = c // it names itself as its base
 	expect("b", "b is the snapshot c, and b is needed")
+}
+
+// Damage anywhere in a chain fails its reader. A save does not read the keys, but never takes a wrong index.
+func TestDamagedChain(t *testing.T) {
+	m := newModel(t, upgrade.BucketDigests)
+	m.put("kept", "1")
+	m.put("deleted", "1")
+	full := m.save("a", nil)
+	m.put("deleted", "")
+	m.put("added", "1")
+	want := m.save("c", m.save("b", full))
+	for name, whole := range maps.Clone(m.files) {
+		testDamage(t, whole, func(b []byte) error {
+			m.files[name] = b
+			defer func() { m.files[name] = whole }()
+			c, err := OpenIn(m, m.last)
+			if err != nil {
+				return err
+			}
+			if got, err := c.Index(); err == nil && !reflect.DeepEqual(got.bucketHashes, want.bucketHashes) {
+				t.Errorf("file %s: got the index %v, want %v or an error", name, got.bucketHashes, want.bucketHashes)
+			}
+			_, err = readChain(m, m.last)
+			return err
+		})
+	}
 }
 
 // filledModel returns a model with a full snapshot of keys that cannot be compressed.
