@@ -31,19 +31,6 @@ import (
 // format7 is no release, but has a set like one.
 var format7 = process.Release{Version: "format7", Commit: "3b686522cb5ca6dce05bdf78ebfa6cab31ed24de"}
 
-// removeLaterNames edits a copy of this package, so that its generator builds at the commit of format7.
-func removeLaterNames(t *testing.T, dir string) {
-	for file, option := range map[string]string{
-		"shop/workflows.go": ", workflow.Pivot{}",
-		"generate/main.go":  ", Accept: []string{admin.WarnReplicas}",
-	} {
-		path := filepath.Join(dir, file)
-		text, err := os.ReadFile(path)
-		must(t, err)
-		must(t, os.WriteFile(path, bytes.ReplaceAll(text, []byte(option), nil), 0o600))
-	}
-}
-
 // generate/format7.go has written what this test checks.
 func TestFormat7OpenCallsAndChildrenRestore(t *testing.T) {
 	testenv.SkipIfShort(t)

@@ -1,6 +1,10 @@
 package stored
 
 import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
@@ -57,11 +61,13 @@ func TestPostgresDumpOpens(t *testing.T) {
 	})
 }
 
-func TestFullSnapshotRestores(t *testing.T) { testRestore(t, "full.snap", valuesBefore) }
+func TestFullSnapshotRestores(t *testing.T) { testRestore(t, "full.snap", valuesBefore, logsBefore) }
 
-func TestIncrementalSnapshotRestores(t *testing.T) { testRestore(t, "incremental.snap", valuesAfter) }
+func TestIncrementalSnapshotRestores(t *testing.T) {
+	testRestore(t, "incremental.snap", valuesAfter, logsAfter)
+}
 
-func testRestore(t *testing.T, file string, values map[string]string) {
+func testRestore(t *testing.T, file string, values map[string]string, logs savedLogs) {
 	testenv.SkipIfShort(t)
 	forEach(t, writers, func(t *testing.T, release process.Release) {
 		dir, facts := extract(t, release, "pebble")
@@ -71,7 +77,23 @@ func testRestore(t *testing.T, file string, values map[string]string) {
 		looksForImports := coordinator.Of(c.Node).Placement().Delivery.ImportsUntil > 0
 		c.want("lookup of imported outcomes", release == format7)(looksForImports, nil)
 		c.checkStored(values)
+		c.checkLogs(logs)
 		c.finishWork()
+	})
+}
+
+// A generator that ran under an older cluster version would leave the newest format untested.
+func TestSnapshotsHaveFormatOfTheirRelease(t *testing.T) {
+	forEach(t, writers, func(t *testing.T, release process.Release) {
+		format := cmp.Or(map[string]int{"format7": 2, "0.1.0": 2, "0.2.0": 3}[release.Version], 4)
+		want := fmt.Sprintf("chainmail snapshot %d\n", format)
+		for _, name := range []string{"full.snap", "incremental.snap"} {
+			file, err := fs.ReadFile(openSet(t, release), "pebble/"+name)
+			must(t, err)
+			if !bytes.HasPrefix(file, []byte(want)) {
+				t.Errorf("%s begins with %.21q, want %q", name, file, want)
+			}
+		}
 	})
 }
 
@@ -139,5 +161,7 @@ func (c *cluster) checkRestarted() {
 	_, stamp, err := c.KV().Get(c.ctx, "greeting")
 	c.want("stamp of kv/greeting", c.facts.Stamp)(stamp, err)
 	c.checkStored(valuesAfter)
+	c.checkLogs(logsAfter)
+	c.checkLogCursor()
 	c.finishWork()
 }

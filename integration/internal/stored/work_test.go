@@ -21,6 +21,7 @@ func (c *cluster) finishWork() {
 	c.awaitLines("flour", "rye from mill/flour") // no call has activated the mill
 	c.finishMessages()
 	c.finishSignals()
+	c.continueLog()
 	receipt := queue.Receipt{ID: c.facts.TakenID, Token: c.facts.TakenToken}
 	c.want("acknowledgement", none)(queue.AckDelivery.Ask(c.ctx, c, "jobs", receipt))
 

@@ -64,9 +64,6 @@ func buildGenerator(t *testing.T, release process.Release) string {
 	const here = "./integration/internal/stored"
 	source := t.TempDir()
 	must(t, release.CheckOutWith(source, "../../..", here))
-	if release == format7 {
-		removeLaterNames(t, filepath.Join(source, here))
-	}
 	binary := filepath.Join(t.TempDir(), "generate")
 	// A paused run stores a stack trace. Without -trimpath, it would name directories of this machine.
 	run(t, exec.CommandContext(t.Context(), "go", "build", "-C", source, "-trimpath", "-o", binary, here+"/generate"))

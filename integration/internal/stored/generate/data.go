@@ -159,6 +159,7 @@ func (g *generator) writeIncrement() {
 	must(values.Put(g.ctx, "added", []byte("after")))
 	must(values.Put(g.ctx, "changed", []byte("after")))
 	must(values.Delete(g.ctx, "deleted"))
+	g.changeLogs()
 }
 
 // startOrder starts a run, and waits until it has begun a step.

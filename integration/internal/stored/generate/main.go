@@ -86,6 +86,7 @@ func (g *generator) writeAll(takesSnapshots bool) {
 	g.writeTimers()
 	g.writeMessages()
 	g.writeEvents()
+	g.writeLogs()
 	g.writeRuns()
 	if takesSnapshots {
 		check(shop.Command(g.Node(0), "snapshot", "save", "full.snap"))

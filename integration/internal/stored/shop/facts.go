@@ -22,6 +22,8 @@ type Facts struct {
 	TakenID      uint64            `json:"taken_id"` // with TakenToken, the receipt of an item of the queue
 	TakenToken   uint64            `json:"taken_token"`
 	HasVisit     bool              `json:"has_visit"` // from 0.2.0 on
+	// LogCursor is that of offset 6 of room/lobby. It is "" in the sets from before logs.
+	LogCursor string `json:"log_cursor"`
 }
 
 // Histories describes each order and each of its steps, by names such as "order/ada step pay". It

@@ -23,7 +23,7 @@ const Delay = 6 * time.Hour
 // Types returns all types of the application.
 func Types() []actor.Registered {
 	return []actor.Registered{Accounts, Journals, Sessions, Devices, Mills, Sales, AccountChanges,
-		Visits, Orders, Parcels, Packers, lock.Type, queue.Type, cron.Type}
+		Visits, Rooms, Orders, Parcels, Packers, lock.Type, queue.Type, cron.Type}
 }
 
 // World is the dependency of all handlers, and stands for the services outside the cluster. While it
