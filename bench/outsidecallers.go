@@ -200,7 +200,7 @@ func (c httpAPICaller) restore(keys []snapshot.Key) (int, error) {
 		}
 	}
 	err := api.SendBatches(context.Background(), all, snapshot.Size, func(ctx context.Context, batch []snapshot.Key) error {
-		out, err := c.client().Restore(ctx, batch, 1, api.RestoreOptions{})
+		out, err := c.client().Restore(ctx, batch, 1, "", api.RestoreOptions{})
 		written.Add(int64(out.Written))
 		return err
 	})
