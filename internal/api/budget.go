@@ -131,12 +131,13 @@ func (b *meteredBody) release() {
 	}
 }
 
-// valueCounter reads JSON text, and fails with errBodyValues beyond maxBodyValues. If it reads a meteredBody,
+// valueCounter reads JSON text, and fails with errBodyValues beyond maxBodyValues. If it has a body,
 // it charges the values when the outermost one ends, because only then are they decoded.
 type valueCounter struct {
 	io.Reader
-	values, charged       int // without the outermost one
-	depth                 int // of arrays and objects
+	body                  *meteredBody // which Reader has the text of; may be nil
+	values, charged       int          // without the outermost one
+	depth                 int          // of arrays and objects
 	isAfterOpening        bool
 	isInString, isEscaped bool
 }
@@ -172,8 +173,8 @@ func (c *valueCounter) Read(p []byte) (int, error) {
 	if c.values >= maxBodyValues {
 		return 0, errBodyValues
 	}
-	if body, ok := c.Reader.(*meteredBody); ok && hasEnded {
-		if err := body.chargeValues(c.values - c.charged); err != nil {
+	if c.body != nil && hasEnded {
+		if err := c.body.chargeValues(c.values - c.charged); err != nil {
 			return 0, err
 		}
 		c.charged = c.values

@@ -58,7 +58,8 @@ func readBody(r *http.Request, v any) error { return readBodyAs(r, v, reflect.Ty
 // readBodyAs parses a JSON request body into v, and rejects unknown fields. Its error messages
 // describe the expected body by the type in the last argument, which may differ from that of v.
 func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
-	d := codec.NewJSONReader(&valueCounter{Reader: textio.NewReader(r.Body, "")})
+	metered, _ := r.Body.(*meteredBody)
+	d := codec.NewJSONReader(&valueCounter{Reader: textio.NewReader(r.Body, ""), body: metered})
 	err := decodePresent(d, v, shown)
 	hasValue := err == nil
 	if hasValue { // the end of the body can fail in the same ways as its value
