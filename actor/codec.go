@@ -25,7 +25,8 @@ var (
 	// In a message or an answer, times arrive in UTC. Integers in an interface arrive as int64, or as
 	// *big.Int if they do not fit. A state keeps both as they are.
 	CBOR Codec = codec.CBOR
-	// JSON uses encoding/json.
+	// JSON uses encoding/json. In a message or an answer, a number in an interface arrives as float64. A
+	// whole one of 2^53 or more arrives as int64 or *big.Int, so that it is not rounded.
 	JSON Codec = codec.JSON
 	// Protobuf is for values that are proto.Messages. It encodes all others with CBOR.
 	Protobuf Codec = codec.Protobuf

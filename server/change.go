@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +15,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/syncx"
@@ -148,7 +148,7 @@ func (f *changeFlags) requestToApply(c *cli, args []string) (admin.ChangeRequest
 		return admin.ChangeRequest{}, err
 	}
 	var p admin.ChangePlan
-	if err := json.Unmarshal([]byte(saved), &p); err != nil {
+	if err := codec.ReadJSON([]byte(saved), &p); err != nil {
 		return admin.ChangeRequest{}, usage("%s is not a plan: %v", args[0], err)
 	}
 	if p.Version == 0 || len(p.Add)+len(p.Remove)+len(p.Replicas) == 0 {

@@ -15,6 +15,7 @@
 //	syntax.go           takes CBOR and JSON apart without decoding them
 //	json.go             JSON for people, and for callers that are not Go programs
 //	jsonreader.go       reads their JSON without changing it
+//	jsoncheck.go        finds what encoding/json would drop of it
 //	fields.go           questions about Go types that depend on no codec
 //
 // These keep a state the same in memory as in its pages:

@@ -2,35 +2,58 @@ package codec
 
 import (
 	"bytes"
-	"encoding"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"math"
 	"math/big"
 	"reflect"
 	"regexp"
-	"strconv"
 	"strings"
 )
 
-// JSONReader reads the JSON that users send, without the lossy defaults of encoding/json. It refuses
-// unknown fields and halves of surrogate pairs, and keeps large integers exact.
+// JSONReader reads the JSON that users send, without the lossy defaults of encoding/json. It refuses unknown
+// fields, a name twice in an object, surplus elements of an array, and halves of surrogate pairs. It keeps
+// large integers exact.
 type JSONReader struct{ *json.Decoder }
 
 // NewJSONReader returns a reader of the values in r, which must be valid UTF-8; see package textio.
-func NewJSONReader(r io.Reader) JSONReader {
-	d := json.NewDecoder(&surrogateCheck{r: r})
-	d.DisallowUnknownFields()
-	d.UseNumber()
-	return JSONReader{d}
-}
+func NewJSONReader(r io.Reader) JSONReader { return JSONReader{json.NewDecoder(r)} }
 
 // Decode reads the next value into v. A number in an interface becomes a float64, unless it is an
 // integer of 2^53 or more. That becomes an int64, or a *big.Int if it does not fit.
-func (r JSONReader) Decode(v any) error {
-	if err := r.Decoder.Decode(v); err != nil {
+func (r JSONReader) Decode(v any) error { return r.Decoder.Decode(&strictTarget{v}) }
+
+// strictTarget gets the text of a value from a json.Decoder, without a copy.
+type strictTarget struct{ v any }
+
+func (s *strictTarget) UnmarshalJSON(text []byte) error {
+	t := reflect.TypeOf(s.v)
+	if err := checkJSON(text, t); err != nil {
+		return err
+	}
+	if decodedAs(t) == nil { // such as a json.RawMessage, which may be large; a Decoder would copy it twice
+		return json.Unmarshal(text, s.v)
+	}
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	return decodeExact(d, s.v)
+}
+
+var longInteger = regexp.MustCompile(`[0-9]{16}`)
+
+// UnmarshalMessage is like c.Unmarshal, but JSON keeps a large integer in an interface exact, as
+// JSONReader does. A page needs none of this, because its annotation has the integer.
+func UnmarshalMessage(c Codec, body []byte, v any) error {
+	if c != JSON || !mayBeDeep(c, reflect.TypeOf(v)) || !longInteger.Match(body) || !json.Valid(body) {
+		return c.Unmarshal(body, v)
+	}
+	return decodeExact(json.NewDecoder(bytes.NewReader(body)), v)
+}
+
+func decodeExact(d *json.Decoder, v any) error {
+	d.UseNumber()
+	if err := d.Decode(v); err != nil {
 		return err
 	}
 	return convertNumbers(reflect.ValueOf(v))
@@ -91,7 +114,7 @@ func mayHoldInterface(t reflect.Type) bool {
 	case reflect.Interface, reflect.Pointer:
 		return true
 	case reflect.Map, reflect.Struct, reflect.Slice, reflect.Array:
-		return !implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
+		return !decodesItself(t)
 	}
 	return false
 }
@@ -109,61 +132,4 @@ func exactNumber(n json.Number) (any, error) {
 	}
 	i, _ := new(big.Int).SetString(n.String(), 10)
 	return i, nil
-}
-
-var longInteger = regexp.MustCompile(`[0-9]{16}`)
-
-// CheckExact returns an error if c would round an integer when it decodes body as a t. Only JSON does, in an
-// interface.
-func CheckExact(c Codec, body []byte, t reflect.Type) error {
-	if c != JSON || !longInteger.Match(body) {
-		return nil
-	}
-	exact, decoded := reflect.New(t).Interface(), reflect.New(t).Interface()
-	if ReadJSON(body, exact) != nil || c.Unmarshal(body, decoded) != nil {
-		return nil // the receiver reports it
-	}
-	want, _ := json.Marshal(exact)
-	if got, _ := json.Marshal(decoded); !bytes.Equal(got, want) {
-		return errors.New("an integer of 2^53 or more would be rounded in a field without a type; send it as a string")
-	}
-	return nil
-}
-
-// errSurrogate is the error for an escape that encoding/json would replace by U+FFFD.
-var errSurrogate = errors.New(`a string has half of a surrogate pair (\ud800 to \udfff), which is no character; ` +
-	"it may have been cut in the middle of an emoji")
-
-// surrogateCheck is a reader that fails with errSurrogate. The decoder checks all other syntax.
-type surrogateCheck struct {
-	r        io.Reader
-	escape   []byte // the unfinished escape sequence
-	needsLow bool   // the last escape was the first half of a pair
-	err      error  // it stays, because json.Decoder.More drops errors
-}
-
-func (c *surrogateCheck) Read(p []byte) (int, error) {
-	if c.err != nil {
-		return 0, c.err
-	}
-	n, err := c.r.Read(p)
-	for _, b := range p[:n] {
-		var code uint64
-		if b == '\\' || len(c.escape) > 0 {
-			c.escape = append(c.escape, b)
-			if len(c.escape) == 1 || c.escape[1] == 'u' && len(c.escape) < len(`\u0000`) {
-				continue
-			}
-			if c.escape[1] == 'u' {
-				code, _ = strconv.ParseUint(string(c.escape[2:]), 16, 16)
-			}
-			c.escape = c.escape[:0]
-		}
-		if isLow := code >= 0xdc00 && code <= 0xdfff; isLow != c.needsLow {
-			c.err = errSurrogate
-			return 0, c.err
-		}
-		c.needsLow = code >= 0xd800 && code < 0xdc00
-	}
-	return n, err
 }

@@ -1,6 +1,7 @@
 package codec
 
 import (
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"strings"
@@ -47,18 +48,49 @@ func TestJSONReaderChangesNothing(t *testing.T) {
 	}
 }
 
-func TestCheckExactRefusesWhatJSONWouldRound(t *testing.T) {
+func TestJSONReaderDropsNothing(t *testing.T) {
 	type message struct {
-		Typed int64
-		Free  any
+		ID     int
+		Pairs  []*[2]int
+		ByName map[string]message
+		ByRank map[int]int
+		Free   any
+		Raw    json.RawMessage
 	}
-	for body, isExact := range map[string]bool{
-		`{"Typed":9007199254740993,"Free":"9007199254740993"}`: true,
-		`{"Free":1000000000000000000}`:                         true,
-		`{"Free":9007199254740993}`:                            false,
+	for text, want := range map[string]string{
+		`{"id":1, "Pairs":[[1,2] , null], "ByName":{"a":{"ID":1},"A":{}}, "Free":[{"a":1},{"a":2}]}`: "<nil>",
+
+		`{"ID":1,"ID":1}`:                    `"ID" occurs twice`,
+		`{"ByName":{"a":{"ID":1, "id" :2}}}`: `"ID" occurs twice`,
+		`{"ByName":{"a":{},"\u0061":{}}}`:    `"a" occurs twice`,
+		`{"ByRank":{"1":1,"01":2}}`:          `"1" occurs twice`,
+		`{"Free":[{"a":1,"a":2}]}`:           `"a" occurs twice`,
+		`{"Raw":{"a":1,"a":2}}`:              `"a" occurs twice`,
+		`{"Pairs":[[1,2],[1,2,3]]}`:          "more than the 2 elements",
 	} {
-		if err := CheckExact(JSON, []byte(body), reflect.TypeFor[message]()); (err == nil) != isExact {
-			t.Errorf("%s: got %v", body, err)
+		if err := ReadJSON([]byte(text), new(message)); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", text, err, want)
 		}
 	}
+}
+
+func TestMessageKeepsLargeIntegerInInterface(t *testing.T) {
+	want := map[string]any{"id": int64(1<<53 + 1), "half": 0.5}
+	for _, c := range []Codec{CBOR, JSON} {
+		var got map[string]any
+		body, _ := c.Marshal(&want)
+		if err := UnmarshalMessage(c, body, &got); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %v, %v, want %v", Name(c), got, err, want)
+		}
+	}
+}
+
+func FuzzReadJSON(f *testing.F) {
+	f.Add([]byte(` {"a":[ 1,{"\ud83d\ude00":"\\"} ],"b":{}} `))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var v any
+		if ReadJSON(text, &v) == nil && !json.Valid(text) {
+			t.Errorf("%q is accepted", text)
+		}
+	})
 }

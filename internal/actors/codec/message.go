@@ -239,7 +239,7 @@ func (o *outline) withoutUnset(b []byte, yield func([]byte) bool) bool {
 // Reencode returns body as the codec encodes it for this program, or nil if that would change its meaning.
 func (m *Message) Reencode(body []byte) []byte {
 	v := reflect.New(m.t).Interface()
-	if m.codec.Unmarshal(body, v) != nil || m.Dropped(body, v, nil) != "" {
+	if UnmarshalMessage(m.codec, body, v) != nil || m.Dropped(body, v, nil) != "" {
 		return nil
 	}
 	b, _ := m.codec.Marshal(v)

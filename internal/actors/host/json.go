@@ -27,9 +27,6 @@ func (m *Method) FromJSON(text []byte) ([]byte, error) {
 	if err != nil { // for example, it is nested too deeply
 		return nil, protocol.Errorf(protocol.AppBadBody, "the message cannot be encoded: %v", err)
 	}
-	if err := codec.CheckExact(m.d.Codec, body, m.Message); err != nil {
-		return nil, protocol.Errorf(protocol.AppBadBody, "%v", err)
-	}
 	return m.fields.Mark(body), nil
 }
 

@@ -307,7 +307,7 @@ func (d *Type) Encode(v any) ([]byte, error) {
 
 // Decode decodes a message or an answer into the value that v points to.
 func (d *Type) Decode(body []byte, v any) error {
-	if err := d.Codec.Unmarshal(body, v); err != nil {
+	if err := codec.UnmarshalMessage(d.Codec, body, v); err != nil {
 		return protocol.Errorf(protocol.AppBadBody, "type %s: cannot decode %d bytes as %s: %v",
 			d.Name, len(body), reflect.TypeOf(v).Elem(), err)
 	}
