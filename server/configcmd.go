@@ -22,12 +22,12 @@ func configValidateCmd(c *cli) *cobra.Command {
 			return err
 		}
 		a.Node.Types = c.program.Types
-		unused, err := agent.Validate(a, c.types)
+		warnings, err := agent.Validate(a, c.types)
 		if err != nil {
 			return fail(exitUsage, "", "%s: %w", args[0], err)
 		}
-		for _, why := range unused {
-			c.say("warning: %s: %s", a.TokenFile, why)
+		for _, why := range warnings {
+			c.say("warning: %s", why)
 		}
 		c.say("%s is valid", args[0])
 		return nil

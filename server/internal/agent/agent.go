@@ -172,9 +172,13 @@ func (a *agent) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	a.cfg.Node.ClusterKeys, err = clusterKeys(a.cfg.ClusterKeyFile)
+	keys, warnings, err := clusterKeys(a.cfg.ClusterKeyFile)
 	if err != nil {
 		return err
+	}
+	a.cfg.Node.ClusterKeys = keys
+	for _, why := range warnings {
+		a.log.Warn("the cluster key file may have a mistake", "error", why)
 	}
 	a.grants.Store(&grants)
 	if a.cfg.TokenFile != "" {

@@ -11,7 +11,8 @@
 //	connlimit.go, conn.go   their limits on connections and headers, and who is evicted
 //	exchange.go, stream.go  what they do for each request, and for streams
 //	public.go               the application's own routes
-//	tokens.go               the token file and the cluster's keys
+//	tokens.go               the token file
+//	clusterkey.go           the file with the cluster's keys
 //	systemd.go              readiness and watchdog pings
 //
 // Run handles SIGINT, SIGTERM and SIGHUP for the process, and sets the global sink of Raft's metrics.

@@ -40,10 +40,12 @@ type Program struct {
 }
 
 // Validate checks a configuration against the binary's actor types, and that the files it names are
-// usable. It returns a warning for each line of the token file that has no effect.
-func Validate(a config.Agent, types []*host.Type) (unused []string, err error) {
+// usable. It returns a warning for each line of these files that has no effect, or may be a mistake.
+func Validate(a config.Agent, types []*host.Type) (warnings []string, err error) {
 	grants, _, err := (&tokenFile{path: a.TokenFile}).read()
-	_, keys := clusterKeys(a.ClusterKeyFile)
-	unused = unusedGrants(grants, types, certificateCluster(a.Node) != "")
-	return unused, cmp.Or(a.Node.Check(), err, keys, a.Node.CheckFiles())
+	_, warnings, keys := clusterKeys(a.ClusterKeyFile)
+	for _, why := range unusedGrants(grants, types, certificateCluster(a.Node) != "") {
+		warnings = append(warnings, a.TokenFile+": "+why)
+	}
+	return warnings, cmp.Or(a.Node.Check(), err, keys, a.Node.CheckFiles())
 }

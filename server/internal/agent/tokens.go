@@ -154,11 +154,27 @@ func unusedGrants(all api.Grants, types []*host.Type, certificates bool) (why []
 	return why
 }
 
-// Text that is not understood must never become a token, because others may know or guess it.
+// Text that is not understood must never become a secret, because others may know or guess it. But a secret
+// may come from a password generator, so no single character shows a mistake.
 var (
-	bearerToken    = regexp.MustCompile(`^[A-Za-z0-9._~+/-]+=*$`) // RFC 6750, section 2.1
-	mistypedPrefix = regexp.MustCompile(`(?i)^(sha-?256|certificate|(sha\d*|cert)[^a-z0-9]|(client|admin|metrics|member)/)`)
+	mistypedHolder = anyOf(
+		`(?i:sha-?256|certificate|^sha\d+\W)`,
+		`(?i:(^|[:=/])(client|admin|metrics|member)/)`, // a certificate with another prefix, or without one
+		`^(?i:cn|ou|subject)=[\w-]{4}`,                 // its subject
+		`^[\w-]{2,16}(:[\w./:@-]+|=[\w-]{32,})$`,       // a label, such as hash: or token=
+	)
+	// placeholder matches what a template has in place of a secret.
+	placeholder = anyOf(`^<.*>$`, `^\$?\{.*\}$`, `^\$\(.*\)$`, `^\$[A-Z_0-9]+$`, `^%[A-Z_0-9]+%$`)
+	notAToken   = anyOf(
+		`^(".*"|'.*'|\x60.*\x60|\[.*\]|\(.*\))$`, // quotes or brackets around it
+		`^[\w+/=-]{32,}[,;#]`,                    // a list or a comment after it
+		`^[\w.+-]+@[\w.-]+\.[a-z]+$`,             // an email address
+		`^@?[.~]?(/[a-z0-9_.-]+){2,}$`,           // the path of a file that has it
+		`[^!-~]`,                                 // what no header can carry
+	)
 )
+
+func anyOf(patterns ...string) *regexp.Regexp { return regexp.MustCompile(strings.Join(patterns, "|")) }
 
 // tokenHash returns the hash of a token from the token file. The file has either the token in
 // plain text, or "sha256:" followed by its hash in hexadecimal.
@@ -174,53 +190,17 @@ func tokenHash(token string) (h api.TokenHash, err error) {
 		}
 		return api.TokenHash(b), nil
 	}
-	if mistypedPrefix.MatchString(token) {
+	if mistypedHolder.MatchString(token) {
 		return h, errors.New("write a hash as sha256:HEX, and a certificate as certificate:ROLE/ID, in lower case")
 	}
 	if len(token) < minTokenLength {
 		return h, fmt.Errorf("a token needs at least %d characters; create one with: cluster token FILE RIGHT", minTokenLength)
 	}
-	if !bearerToken.MatchString(token) {
-		return h, errors.New("a token has only letters, digits and -._~+/, and = at its end; " +
+	if notAToken.MatchString(token) || placeholder.MatchString(token) {
+		return h, errors.New("this is not one token of random ASCII characters, without quotes or brackets; " +
 			"if it is meant as it is, write its hash as sha256:HEX")
 	}
 	return api.HashToken(token), nil
-}
-
-// clusterKeys reads the members' pre-shared secret keys (cluster_key_file), one per line. It
-// returns nil if path is empty.
-func clusterKeys(path string) (keys [][]byte, err error) {
-	if path == "" {
-		return nil, nil
-	}
-	content, err := textio.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("cluster_key_file: %w", err)
-	}
-	for n, line := range secretLines(content) {
-		if err := checkClusterKey(line); err != nil {
-			return nil, fmt.Errorf("cluster_key_file: %s:%d: %w; create one with: openssl rand -hex 32", path, n, err)
-		}
-		keys = append(keys, []byte(line))
-	}
-	if len(keys) == 0 {
-		return nil, fmt.Errorf("cluster_key_file: %s has no key; create one with: openssl rand -hex 32", path)
-	}
-	return keys, nil
-}
-
-// notAKey matches a line with spaces or invisible characters, one in quotes, and a placeholder. It may be
-// a comment or a template, which anybody can guess.
-var notAKey = regexp.MustCompile(`[\pZ\pC]|^(".*"|'.*'|<.*>|\$?\{.*\}|\$\(.*\)|\$\w+)$`)
-
-func checkClusterKey(line string) error {
-	switch {
-	case len(line) < transport.MinClusterKey:
-		return fmt.Errorf("a key needs at least %d characters", transport.MinClusterKey)
-	case notAKey.MatchString(line):
-		return errors.New("the line is neither a comment with # nor a key, which has no spaces, quotes or brackets around it")
-	}
-	return nil
 }
 
 // readTokens reloads the token file if it has changed, or unconditionally if force is set. If the
