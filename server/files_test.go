@@ -72,14 +72,16 @@ func TestVariablesNeverSelectData(t *testing.T) {
 	t.Setenv("CLUSTER_PREFIX", "staging")
 	t.Setenv("CLUSTER_TYPE", "kv")
 	t.Setenv("CLUSTER_TTL", "1h")
+	t.Setenv("CLUSTER_TOKEN_FILE", "none")
 	inScene(t, 1, func(t *testing.T, s *scene) {
 		for line, says := range map[string]string{
 			"kv export":            "CLUSTER_PREFIX is set",
 			"kv export --prefix a": "0 keys",
 			"snapshot save -":      "CLUSTER_TYPE is set",
+			"actors list kv":       "--prefix is set by CLUSTER_PREFIX",
 			"kv put k v":           "--ttl is set by CLUSTER_TTL",
 		} {
-			if _, _, msgs := s.pipe("", line); !strings.Contains(msgs, says) {
+			if _, _, msgs := s.pipe("", line+" --token-file="); !strings.Contains(msgs, says) {
 				t.Errorf("%s: got %q, want %q", line, msgs, says)
 			}
 		}

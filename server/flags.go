@@ -12,22 +12,30 @@ import (
 	"chainmail/internal/textio"
 )
 
-// selectingFlags choose a part of the data. A stray variable must not do that, because an export or a
-// snapshot would succeed without the rest.
-var selectingFlags = []string{"after", "dead", "field", "from", "limit", "old", "prefix", "since", "status", "to", "type"}
+// selectingFlags choose a part of the data. For the copyingCommands, a stray variable must not do that,
+// because they would succeed without the rest.
+var (
+	selectingFlags  = []string{"prefix", "since", "type"}
+	copyingCommands = []string{"export", "save"}
+)
+
+// variableOf returns the name of the environment variable of a flag.
+func variableOf(f *pflag.Flag) string {
+	return "CLUSTER_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+}
 
 // fromEnv sets each flag that was not given on the command line from the environment variable
 // CLUSTER_<FLAG>. It says so if the flag belongs to one command, whose user may not know of the variable.
 func (c *cli) fromEnv(cmd *cobra.Command) (err error) {
 	flags := cmd.Flags()
 	flags.VisitAll(func(f *pflag.Flag) {
-		name := "CLUSTER_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+		name := variableOf(f)
 		value := os.Getenv(name)
 		// An empty variable counts as not set. CLUSTER_MEMBERS has the addresses for client.ConfigFromEnv.
 		if value == "" || f.Changed || f.Name == "members" || err != nil {
 			return
 		}
-		if slices.Contains(selectingFlags, f.Name) {
+		if slices.Contains(selectingFlags, f.Name) && slices.Contains(copyingCommands, cmd.Name()) {
 			err = usage("%s is set, but a variable may not select data; unset it, or give --%s", name, f.Name)
 			return
 		}
@@ -59,6 +67,7 @@ func checkFlags(cmd *cobra.Command) (err error) {
 		}
 		switch {
 		case slices.Contains(mayBeEmpty, f.Name) || slices.Contains(mayBeEmpty, cmd.Name()+" "+f.Name):
+		case strings.HasSuffix(f.Name, "-file") && os.Getenv(variableOf(f)) != "": // it turns the variable off
 		case strings.Join(items, "") == "":
 			err = usage("--%s is empty; give it a value, or leave it out", f.Name)
 		case slices.Contains(items, ""):
