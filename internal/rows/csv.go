@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -24,6 +25,7 @@ type CSV struct {
 	notes     []string
 	trimmed   occurrences // rows with spaces around cells
 	repeats   occurrences // of the header
+	lastKey   sample      // of the row that Next has returned last
 }
 
 // occurrences counts the lines of one kind.
@@ -132,6 +134,9 @@ func (c *CSV) Next() (line int, cells []string, err error) {
 				c.trimmed.add(c.line)
 			}
 			cells, err := c.pickCells(all)
+			if err == nil {
+				c.lastKey = sample{c.line, cells[c.Key]}
+			}
 			return c.line, cells, err
 		}
 	}
@@ -169,6 +174,12 @@ func (c *CSV) pickCells(all []string) ([]string, error) {
 	return cells, nil
 }
 
+// isExport reports whether TableWriter has written the file.
+func (c *CSV) isExport() bool { return isSameName(c.Columns[c.Key], keyColumn) }
+
+// totalLabel matches what spreadsheets call a row of sums. It may also be a real key, so the row is not skipped.
+var totalLabel = regexp.MustCompile(`(?i)^((grand |sub)?totals?|sum|summe|(ins)?gesamt(ergebnis)?):?$`)
+
 // Notes says what was skipped or changed so far, for the user. Empty rows and columns are not worth a note.
 func (c *CSV) Notes() []string {
 	notes := slices.Clone(c.notes)
@@ -177,6 +188,10 @@ func (c *CSV) Notes() []string {
 	}
 	if c.trimmed.count > 0 {
 		notes = append(notes, fmt.Sprintf("spaces around cells are removed in %v; to keep them, quote the cells", c.trimmed))
+	}
+	if totalLabel.MatchString(c.lastKey.text) && !c.isExport() {
+		notes = append(notes, fmt.Sprintf("line %d is read as a row with the key %q; if it has sums, delete it",
+			c.lastKey.line, c.lastKey.text))
 	}
 	return notes
 }

@@ -56,6 +56,13 @@ func TestCSVAsPeopleSaveIt(t *testing.T) {
 	}
 }
 
+func TestCSVNotesRowOfSums(t *testing.T) {
+	got, notes := readCSV(strings.NewReader("id,n\na,1\nb,2\nTotal,3\n,\n"))
+	if want := `line 4 is read as a row with the key "Total"`; !strings.Contains(got, "Total=") || !strings.Contains(notes, want) {
+		t.Errorf("got %s with the notes %q, want the row and %q", got, notes, want)
+	}
+}
+
 func TestCSVKeepsOrRefuses(t *testing.T) {
 	for src, want := range map[string]string{
 		"id,b\n\" 1\",\"x\r\ny\rz \"\"\"\n": ` 1={"b":"x\r\ny\rz \"","id":" 1"}`,

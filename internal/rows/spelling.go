@@ -44,6 +44,9 @@ func readCell(kind schema.Kind, cell string) (r readings, err error) {
 	case schema.Time:
 		r = readTime(text)
 		want = "no date; write it as in 2024-12-31 or 2024-12-31T23:59:00+01:00"
+		if r == (readings{}) && shortYear.MatchString(text) {
+			want = "no date, because it has no century; write the year with four digits"
+		}
 	default:
 		if err := codec.ReadJSON([]byte(cell), new(json.RawMessage)); err != nil {
 			return r, fmt.Errorf(`not JSON, as in ["a", 1] or "text": %w`, err)
@@ -69,6 +72,7 @@ var booleans = map[string]string{
 	"false": "false", "f": "false", "no": "false", "n": "false", "off": "false", "0": "false",
 	"wahr": "true", "vrai": "true", "verdadero": "true",
 	"falsch": "false", "faux": "false", "falso": "false",
+	"ja": "true", "oui": "true", "sí": "true", "si": "true", "nein": "false", "non": "false",
 }
 
 // numbers match the sign, the whole part, the fraction and the exponent, by convention.
@@ -114,6 +118,7 @@ func withoutFraction(number string) string {
 
 // No layout has a year of two digits, or the name of a zone other than UTC. Both would be guesses.
 var (
+	shortYear    = regexp.MustCompile(`^\d\d?[-/.]\w{1,3}[-/.]\d\d\b`)
 	dateAndClock = regexp.MustCompile(`^(.+?)(?:(?:T|,? +)(\d{1,2}:\d\d.*))?$`)
 	clockAndZone = regexp.MustCompile(`^(.+?) ?(Z|UTC|GMT|[-+][\d:]+)?$`)
 

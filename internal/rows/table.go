@@ -139,7 +139,7 @@ func (t *Table) matchColumns(columns []column) error {
 			i = slices.IndexFunc(columns, func(c column) bool { return isSameName(c.header, header) })
 		}
 		switch {
-		case at == t.in.Key && (i < 0 || t.isExport()):
+		case at == t.in.Key && (i < 0 || t.in.isExport()):
 		case header == "":
 			t.notes = append(t.notes, "the column without a name is skipped")
 		case i < 0:
@@ -174,11 +174,9 @@ func (t *Table) textOf(f *field, cells []string) (text string, isFilled bool) {
 	return text, trimmed != ""
 }
 
-// isExport reports whether TableWriter has written the file. In others, each apostrophe is the user's.
-func (t *Table) isExport() bool { return isSameName(t.in.Columns[t.in.Key], keyColumn) }
-
+// unescape undoes what TableWriter does to formulas. In other files, each apostrophe is the user's.
 func (t *Table) unescape(cell string) string {
-	if strings.Contains(cell, "'") && t.isExport() {
+	if strings.Contains(cell, "'") && t.in.isExport() {
 		return unescapeFormulas(cell)
 	}
 	return cell
