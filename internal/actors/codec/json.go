@@ -23,7 +23,9 @@ func ReadJSON(raw []byte, v any) error {
 		return protojson.Unmarshal(raw, m)
 	}
 	r := NewJSONReader(bytes.NewReader(raw))
-	if err := r.Decode(v); err != nil {
+	if err := r.Decode(v); errors.Is(err, io.EOF) {
+		return errors.New("there is no JSON value")
+	} else if err != nil {
 		return schema.Explain(err, reflect.TypeOf(v).Elem())
 	}
 	if _, err := r.Token(); !errors.Is(err, io.EOF) {

@@ -66,6 +66,7 @@ func TestJSONReaderDropsNothing(t *testing.T) {
 		`{"ByRank":{"1":1,"01":2}}`:          `"1" occurs twice`,
 		`{"Free":[{"a":1,"a":2}]}`:           `"a" occurs twice`,
 		`{"Raw":{"a":1,"a":2}}`:              `"a" occurs twice`,
+		" ":                                  "no JSON value",
 		`{"Pairs":[[1,2],[1,2,3]]}`:          "more than the 2 elements",
 	} {
 		if err := ReadJSON([]byte(text), new(message)); !strings.Contains(fmt.Sprint(err), want) {
