@@ -60,7 +60,8 @@ func checkItems(text []byte, t reflect.Type) (rest []byte, err error) {
 	}
 	t = decodedAs(t)
 	isSeen := map[string]bool{}
-	for isItem := true; ; {
+	for {
+		var isItem bool
 		if c, isItem = s.step(c); !isItem {
 			return c.rest, nil
 		}
