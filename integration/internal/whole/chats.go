@@ -2,6 +2,7 @@ package whole
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -14,6 +15,8 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/logs"
 	internalmember "chainmail/internal/member"
@@ -200,19 +203,18 @@ func (f *featureRun) editChats(ctx context.Context) {
 			}
 			continue
 		}
-		// A pause of delivery would fail the calls of the other workloads. A restore can do without one if neither
-		// the key nor its snapshot has messages.
 		switch now, err := f.saveChat(n, w.key); {
 		case err != nil:
 		case saved == nil || r.rnd.IntN(2) == 0:
 			saved = now
 		default:
-			f.restoreChat(saved, r.rnd.IntN(4) > 0)
+			pause := membership.RunningRestore{ID: coordinator.NewKey(), Types: []string{chatType}, Key: pick(r.rnd, "", w.key)}
+			f.restoreChat(pause, saved, r.rnd.IntN(4) > 0)
 		}
 	}
 }
 
-// saveChat returns a snapshot of a chat, followed by its segments. It fails while the chat has messages.
+// saveChat returns a snapshot of a chat, followed by its segments.
 func (w *world) saveChat(n *chainmail.Node, key string) (saved []raw.SavedKey, _ error) {
 	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
 	defer done()
@@ -222,31 +224,45 @@ func (w *world) saveChat(n *chainmail.Node, key string) (saved []raw.SavedKey, _
 			saved = append(saved, k)
 		} else if k.Key == key {
 			saved = slices.Insert(saved, 0, k)
-			for page := range k.Pages {
-				if strings.HasPrefix(page, protocol.MessagePrefix) {
-					return nil, fmt.Errorf("%s/%s still has the page %q", chatType, key, page)
-				}
-			}
 		}
 	}
 	return saved, err
 }
 
-func (f *featureRun) restoreChat(saved []raw.SavedKey, overwrite bool) {
-	defer f.chatRestores.begin()()
-	for _, k := range saved {
-		f.retry("restore "+k.Type, healTimeout, func(ctx context.Context) error {
+// restoreChat restores a chat as the command does. The other workloads check that its pause fails none of their calls.
+func (f *featureRun) restoreChat(pause membership.RunningRestore, saved []raw.SavedKey, overwrite bool) {
+	do := func(what string, try func(context.Context, *internalmember.Self) error) {
+		f.retry(what, healTimeout, func(ctx context.Context) error {
 			n := f.node(rand.Int())
 			if n == nil {
 				return errNoMember
 			}
-			_, err := internalmember.Of(n).Restore(ctx, k.Type, k.Key, k.Pages, overwrite)
+			return try(ctx, internalmember.Of(n))
+		})
+	}
+	do("pause for a restore", func(ctx context.Context, m *internalmember.Self) error { return m.BeginRestore(ctx, pause) })
+	for _, k := range saved {
+		do("restore "+k.Type, func(ctx context.Context, m *internalmember.Self) error {
+			_, err := m.Restore(ctx, k.Type, k.Key, k.Pages, overwrite)
 			if err != nil && !notRun(err) {
 				<-ctx.Done() // until then, it could undo a later change
 			}
 			return err
 		})
 	}
+	do("end a restore", func(ctx context.Context, m *internalmember.Self) error { return m.EndRestore(ctx, pause.ID) })
+}
+
+// checkDelivered returns an error if the chat, which is the first of the saved keys, has messages.
+func checkDelivered(saved []raw.SavedKey) error {
+	for _, k := range saved[:min(1, len(saved))] {
+		for page := range k.Pages {
+			if strings.HasPrefix(page, protocol.MessagePrefix) {
+				return fmt.Errorf("%s/%s still has the page %q", k.Type, k.Key, page)
+			}
+		}
+	}
+	return nil
 }
 
 // checkChat waits until the chat has no messages. Then the stored segments must be those that it lists, none may
@@ -260,7 +276,7 @@ func (w *world) checkChat() {
 		if m, err = chatPrograms[0].get.Ask(ctx, n, key, actor.None{}); err == nil {
 			saved, err = w.saveChat(n, key)
 		}
-		return err
+		return cmp.Or(err, checkDelivered(saved))
 	}) {
 		return
 	}

@@ -132,7 +132,7 @@ func (f *featureRun) followChats(ctx context.Context, r *chatReader) {
 
 // read carries out x, and reports whether it could check the result.
 func (r *chatReader) read(ctx context.Context, x *logRead) bool {
-	restores, posts := r.chatRestores.mark(), chatPrograms[0].posts
+	posts := chatPrograms[0].posts
 	begin := map[logs.Direction]func(context.Context, actor.Asker, string, string) iter.Seq2[chatEntry, error]{
 		logs.Forward: posts.Read, logs.Backward: posts.Backward, logs.Live: posts.Follow}[x.direction]
 	reading, done := context.WithTimeout(ctx, x.timeout)
@@ -160,10 +160,9 @@ func (r *chatReader) read(ctx context.Context, x *logRead) bool {
 		return false
 	}
 	x.after = after
-	lacksSegments := errors.Is(x.err, rpc.ErrFailed) && r.chatRestores.anySince(restores) // see editChats
 	if wrong := x.checkEntries(); wrong != "" {
 		r.found.add("log", "%s: %s", wrong, x)
-	} else if wrong := x.checkEnd(); wrong != "" && !lacksSegments {
+	} else if wrong := x.checkEnd(); wrong != "" {
 		r.found.add("cursor", "%s: %s", wrong, x)
 	}
 	return true

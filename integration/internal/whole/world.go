@@ -49,8 +49,6 @@ type world struct {
 	faults  periods      // in which the calls of workers may fail
 	losses  periods      // in which acknowledged writes may be lost
 
-	chatRestores periods // in which the chat may lack segments
-
 	mu             sync.Mutex
 	members        []*member
 	links          linkStates
