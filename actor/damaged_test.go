@@ -140,7 +140,7 @@ func TestDamagedPageFailsOnlyItsKey(t *testing.T) {
 func TestDamagedPageIsNotShownAsZero(t *testing.T) {
 	d := host.TypeOf(newShelves())
 	for version, want := range map[string]string{"two": "a schema version", "1": "Migrate has run"} {
-		if shown, err := d.ShowState(map[string][]byte{"@schema": []byte(version)}); err == nil || !strings.Contains(err.Error(), want) {
+		if shown, err := d.ShowState(map[string][]byte{"@schema": []byte(version)}, host.WithEntries); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("schema version %s: got %s and %v, want an error with %q", version, shown, err, want)
 		}
 	}

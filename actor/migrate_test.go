@@ -166,7 +166,7 @@ func (a *accounts) state(key string) map[string][]byte {
 func (a *accounts) converted(typ actor.Registered, key string, cents int) {
 	a.t.Helper()
 	pages := a.state(key)
-	show, err := host.TypeOf(typ).ShowState(pages)
+	show, err := host.TypeOf(typ).ShowState(pages, host.WithoutEntries)
 	if want := fmt.Sprintf(`{"Balance":"%d","Name":"ada","Notes":{"pages":2}}`, cents); err != nil ||
 		string(show) != want || pages["Owner"] != nil || host.TypeOf(typ).IsOld(pages) {
 		a.t.Errorf("%s is %s with the pages %q, %v; %s is right", key, show, pages, err, want)

@@ -47,6 +47,8 @@ type agents struct {
 
 	phase       string        // name of the running measurement, or ""
 	commandTime time.Duration // processor time of its commands
+	// commandMemory samples each command, unless it is nil.
+	commandMemory *rssMonitor
 }
 
 // progress tells the user what a slow measurement is doing.
@@ -219,16 +221,22 @@ func (a *agents) runCommand(id, profile string, args []string) ([]byte, time.Dur
 	if a.program != "" {
 		cmd = exec.Command(a.program, args...)
 	}
-	var messages bytes.Buffer
+	var out, messages bytes.Buffer
+	cmd.Stdout = &out
 	cmd.Stderr = &messages
 	if _, err := cmd.StdinPipe(); err != nil { // see exitWithParent
 		return nil, 0, err
 	}
-	out, err := cmd.Output()
-	if err != nil {
-		return nil, 0, fmt.Errorf("cluster %.200s: %s%s: %w", strings.Join(args, " "), out, &messages, err)
+	if err := cmd.Start(); err != nil {
+		return nil, 0, err
 	}
-	return out, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), nil
+	if a.commandMemory != nil {
+		a.commandMemory.add(cmd.Process.Pid)
+	}
+	if err := cmd.Wait(); err != nil {
+		return nil, 0, fmt.Errorf("cluster %.200s: %s%s: %w", strings.Join(args, " "), &out, &messages, err)
+	}
+	return out.Bytes(), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), nil
 }
 
 // memberStatus has fields of admin.MemberStatus that all builds encode in the same way.

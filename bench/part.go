@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"chainmail/actor"
 )
 
 // parts are the measurements, by name. Each runs in a process of its own.
@@ -59,6 +61,7 @@ var parts = map[string]func(a arguments) (values, error){
 	"long-log":   func(a arguments) (values, error) { return partLongLog(a.number(0), a.text(1)) },
 	"stream":     func(a arguments) (values, error) { return partStream(a.number(0), a.text(1), a.text(2)) },
 	"nats":       func(a arguments) (values, error) { return partPeer("nats", a.number(0), a.text(1), a.text(2)) },
+	"transfer":   func(a arguments) (values, error) { return partTransfer(a.number(0), a.text(1), a.text(2)) },
 	"followers":  func(a arguments) (values, error) { return partFollowers(a.number(0), a.text(1)) },
 	"reminders":  func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
 }
@@ -70,7 +73,7 @@ var helpers = map[string]func(a arguments) error{
 		if a.text(1) == "true" { // see agents.hasOutsideCallers
 			return partAgent(a.text(0), outsideTypes)
 		}
-		return partAgent(a.text(0), nil)
+		return partAgent(a.text(0), []actor.Registered{customers})
 	},
 	"command":       func(a arguments) error { return partCommand(a.text(0), a[1:]) },
 	"caller":        func(a arguments) error { return partCaller(a.number(0), a.text(1)) },

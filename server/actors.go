@@ -1,17 +1,16 @@
 package server
 
 import (
-	"bufio"
-	"cmp"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -19,12 +18,12 @@ import (
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
-	"chainmail/internal/rows"
 )
 
 func actorsCmd(c *cli) *cobra.Command {
 	return newGroup("actors", "Look at actors, ask them and delete them", actorsListCmd(c), actorsGetCmd(c), actorsLogCmd(c),
-		actorsShowCmd(c), addCallFlags(actorsAskCmd(c), false), actorsDeleteCmd(c), actorsSchemaCmd(c))
+		actorsShowCmd(c), addCallFlags(actorsAskCmd(c), false), actorsDeleteCmd(c), actorsSchemaCmd(c),
+		actorsExportCmd(c), actorsImportCmd(c))
 }
 
 func actorsListCmd(c *cli) *cobra.Command {
@@ -44,16 +43,23 @@ func actorsListCmd(c *cli) *cobra.Command {
 					return err
 				}
 			}
-			items := []api.Item{}
+			items, n := []api.Item{}, 0
 			err := cl.Each(ctx, args[0], *prefix, func(it api.Item) error {
 				if *old && !it.Old {
 					return nil
 				}
-				if *limit > 0 && len(items) == *limit {
+				if *limit > 0 && n == *limit {
 					return errLimitReached
 				}
+				n++
+				c.progress("%d keys so far", n)
+				switch c.format { // all states together may not fit into memory
+				case formatNDJSON:
+					return c.Print(it, nil)
+				case formatTable:
+					it.Value = bytes.Clone(it.Value[:min(len(it.Value), (maxCellWidth+1)*utf8.UTFMax)])
+				}
 				items = append(items, it)
-				c.progress("%d keys so far", len(items))
 				return nil
 			})
 			cut := errors.Is(err, errLimitReached)
@@ -71,7 +77,7 @@ func actorsListCmd(c *cli) *cobra.Command {
 				}
 			})
 			if *old && !cut {
-				c.say("%s an earlier schema version", plural.Of(len(items), "key has", "keys have"))
+				c.say("%s an earlier schema version", plural.Of(n, "key has", "keys have"))
 			}
 			if cut {
 				c.say("there are more keys than these %d; to see all, use --limit 0", *limit)
@@ -241,46 +247,6 @@ func kvDeleteCmd(c *cli) *cobra.Command {
 		was, err := cl.Delete(ctx, args[0])
 		return c.printResult(api.Deleted{Deleted: was}, err, func(w io.Writer) { fmt.Fprintln(w, was) })
 	})
-	return cmd
-}
-
-func kvExportCmd(c *cli) *cobra.Command {
-	cmd := newCommand("export", cobra.NoArgs, "Write all keys and values, one JSON object for each line")
-	prefix := cmd.Flags().String("prefix", "", "only keys with this prefix")
-	file := cmd.Flags().String("output", stdio, "output file; -: standard output")
-	c.addTimeoutFlag(cmd, bulkTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		export := func(to io.Writer) error {
-			out := bufio.NewWriter(to)
-			e, n := json.NewEncoder(out), 0
-			if c.isTerminal && *file == stdio { // a buffer would split characters, whose parts are then escaped
-				e = json.NewEncoder(to)
-			}
-			err := c.walk(cmd, func(ctx context.Context, cl *api.Client) error {
-				return cl.Each(ctx, "kv", *prefix, func(it api.Item) error {
-					var v api.Value
-					if err := json.Unmarshal(it.Value, &v); err != nil {
-						return err
-					}
-					n++
-					c.progress("%d keys so far", n)
-					return e.Encode(rows.Exported{Name: it.Name, Content: v.Content})
-				})
-			})
-			if err := cmp.Or(err, out.Flush()); err != nil {
-				return err
-			}
-			c.say("%s", plural.Of(n, "key", "keys"))
-			return nil
-		}
-		if *file == stdio {
-			return export(c.stdout)
-		}
-		ctx, done := interruptible(cmd.Context()) // so that the unfinished file is removed
-		defer done()
-		cmd.SetContext(ctx)
-		return replaceFile(*file, func(f *os.File) error { return export(f) })
-	}
 	return cmd
 }
 

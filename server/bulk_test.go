@@ -30,7 +30,7 @@ type overloadedMembers struct {
 
 func (m *overloadedMembers) RoundTrip(r *http.Request) (*http.Response, error) {
 	hasKeys := map[string]bool{"/v1/import/kv": true, "/v1/snapshot": true, "/v1/snapshot:read": true, "/v1/actors": true,
-		"/v1/actors/kv/k/put": true}
+		"/v1/actors/kv/k/put": true, "/v1/export/kv": true}
 	if !hasKeys[r.URL.Path] || !time.Now().Before(m.until) {
 		return m.RoundTripper.RoundTrip(r)
 	}
@@ -55,6 +55,8 @@ func TestBulkCommandsWaitOutOverload(t *testing.T) {
 		}{
 			{"kv export --output " + export, 20 * time.Second, exitOK, "64 keys"},
 			{"kv import " + export, 20 * time.Second, exitOK, "64 rows"},
+			{"actors export kv --output " + export + ".csv", 20 * time.Second, exitOK, "64 keys"},
+			{"actors import kv " + export + ".csv", 20 * time.Second, exitOK, "64 keys exist"},
 			{"snapshot save " + saved, 20 * time.Second, exitOK, "64"},
 			{"snapshot restore " + saved, 20 * time.Second, exitOK, "64 keys had the same state"},
 			{"snapshot restore --overwrite --yes " + saved, 20 * time.Second, exitOK, "64 keys had the same state"},
@@ -151,6 +153,7 @@ func (m slowPages) RoundTrip(r *http.Request) (*http.Response, error) {
 	json.NewEncoder(out).Encode(map[string]any{
 		"next": next, "more": next != "",
 		"items":    []api.Item{{Name: api.MakeName(key), Value: json.RawMessage(`{"value":"x"}`)}},
+		"rows":     []map[string]any{{"key": key, "state": map[string]string{"value": "x"}}},
 		"hits":     []api.Hit{{Name: api.MakeName(key)}},
 		"runs":     []map[string]string{{"id": key}},
 		"messages": []admin.Message{{}},
@@ -172,7 +175,7 @@ func TestWalksHaveATimeoutForEachPage(t *testing.T) {
 	if code, out := run(slow, "index find person age --count"); code != exitOK || out != fmt.Sprintln(pages) {
 		t.Errorf("count: got code %d and %q, want %d", code, out, pages)
 	}
-	for _, line := range []string{"index find person age --limit 0", "actors list kv --limit 0", "kv export",
+	for _, line := range []string{"index find person age --limit 0", "actors list kv --limit 0", "kv export", "actors export kv",
 		"workflow list --limit 0", "messages list --limit 0"} {
 		if code, out := run(slow, line); code != exitOK || strings.Count(out, "\n") != pages {
 			t.Errorf("%s: got code %d and %d lines, want %d", line, code, strings.Count(out, "\n"), pages)

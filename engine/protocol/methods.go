@@ -30,6 +30,8 @@ const (
 	RestoreMethod = "@restore"
 	// DeleteMethod deletes a key for an operator. All actor types have this method.
 	DeleteMethod = "@delete"
+	// ImportMethod gives a key the state from a row of a file. All actor types have this method.
+	ImportMethod = "@import"
 )
 
 // Names of the internal methods that deliver durable messages.
@@ -119,6 +121,7 @@ var internalMethods = map[string]Method{
 	StampMethod:   {},
 	RestoreMethod: {IsForRecords: true, HasCommittedBody: true, CarriesWholeKey: true},
 	DeleteMethod:  {BypassesActor: true, FreesMemory: true},
+	ImportMethod:  {HasCommittedBody: true, CarriesWholeKey: true},
 	WatchMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
 		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
 	ReadLogMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,

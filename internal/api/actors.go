@@ -235,7 +235,7 @@ func (h *actorHandlers) list(ctx context.Context, r *http.Request, _ NoBody) (Pa
 	if err != nil {
 		return Page{}, listHints.apply(err)
 	}
-	return h.types.page(typ, p), nil
+	return h.types.page(typ, p, detailParam(r)), nil
 }
 
 // listHints replaces the advice in the error of a failed listing. It points to the members,

@@ -63,7 +63,8 @@ func TestOwnTypes(t *testing.T) {
 		{"GET", "/v1/actors/counter/c/get", "", ``, 200, `"sum":5`},
 		{"POST", "/v1/actors/none/c/get", "", ``, 422, `counter, kv, lock, queue`},
 		{"GET", "/v1/actors?type=counter", "", ``, 200, `"sum":5`},
-		{"GET", "/v1/actors?type=queue", "", ``, 200, `{"Taken":{"pages":0},"Waiting":{"pages":2}}`},
+		{"GET", "/v1/actors?type=queue", "", ``, 200, `{"Taken":{"pages":0,"entries":{}},"Waiting":{"pages":2,"entries":{"1`},
+		{"GET", "/v1/actors?type=queue&entries=false", "", ``, 200, `{"Taken":{"pages":0},"Waiting":{"pages":2}}`},
 		{"GET", "/v1/actors?type=none", "", ``, 400, `counter, kv, lock, queue`},
 	} {
 		q, err := http.NewRequest(x.verb, h.URL+x.path, strings.NewReader(x.body))

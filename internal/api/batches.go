@@ -2,16 +2,10 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"iter"
 	"net/http"
 	"sync"
 	"sync/atomic"
-
-	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
-	"chainmail/internal/actors/kinds"
-	"chainmail/rpc"
 )
 
 const (
@@ -33,11 +27,24 @@ const (
 func SendBatches[K any](ctx context.Context, keys iter.Seq2[K, error], size func(K) int,
 	send func(context.Context, []K) error,
 ) error {
+	return sendBatches(ctx, maxBatchesInFlight, keys, size, send)
+}
+
+// SendBatchesInOrder is like SendBatches, but sends one batch after another.
+func SendBatchesInOrder[K any](ctx context.Context, keys iter.Seq2[K, error], size func(K) int,
+	send func(context.Context, []K) error,
+) error {
+	return sendBatches(ctx, 1, keys, size, send)
+}
+
+func sendBatches[K any](ctx context.Context, inFlight int, keys iter.Seq2[K, error], size func(K) int,
+	send func(context.Context, []K) error,
+) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	batches := make(chan []K)
 	var wg sync.WaitGroup
-	for range maxBatchesInFlight {
+	for range inFlight {
 		wg.Go(func() {
 			for batch := range batches { // continues after an error, or flush could block forever
 				if err := send(ctx, batch); err != nil {
@@ -110,48 +117,4 @@ func partialBatchError(err error) error {
 		return problem("unknown-outcome", "some keys may have been overwritten: %v", err)
 	}
 	return err
-}
-
-// ImportRequest is a batch of values for keys of the type kv. They are written in no particular
-// order, and not atomically.
-type ImportRequest struct {
-	Rows []ImportRow `json:"rows"`
-}
-
-// ImportRow is the name of a key and its new value.
-type ImportRow struct {
-	Key   []byte `json:"key_base64"`
-	Value []byte `json:"value_base64"`
-}
-
-// importRows puts a batch of kv values. All puts have the request ID of the batch, so a retry by
-// Client skips the rows that were written, and keeps what callers have written to them since.
-func (h *actorHandlers) importRows(ctx context.Context, r *http.Request, q ImportRequest) (struct{}, error) {
-	if typ := r.PathValue("type"); typ != kinds.KV {
-		return struct{}{}, problem("bad-request", "only keys of the type kv can be imported, not of %.64q", typ)
-	}
-	if len(q.Rows) > maxBatchKeys {
-		return struct{}{}, problem("bad-request", "the request has %d rows; send at most %d", len(q.Rows), maxBatchKeys)
-	}
-	for _, row := range q.Rows { // Options.Allow may decide by the key
-		put := rpc.Message{Type: kinds.KV, Key: string(row.Key), Method: kinds.Put}
-		if err := h.auth.authorizeCall(r, put); err != nil {
-			return struct{}{}, fmt.Errorf("key %q: %w", row.Key, err)
-		}
-	}
-	call := calls.Call{Request: protocol.Request{Method: kinds.Put}, Idempotent: true}
-	if err := readCallOptions(r, &call); err != nil {
-		return struct{}{}, err
-	}
-	err := h.writeBatch(ctx, len(q.Rows), func(ctx context.Context, i int) error {
-		put := call
-		put.Key = protocol.Key{Type: kinds.KV, Name: string(q.Rows[i].Key)}
-		put.Body = q.Rows[i].Value
-		_, err := calls.Of(h.node).Do(ctx, put)
-		return err
-	})
-	if err != nil {
-		return struct{}{}, partialBatchError(err)
-	}
-	return struct{}{}, nil
 }

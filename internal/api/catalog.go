@@ -3,6 +3,7 @@ package api
 import (
 	"encoding/json"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
@@ -100,9 +102,9 @@ func (c *catalog) fields() map[string][]StateField {
 }
 
 // itemValue returns the state of a key as JSON.
-func (c *catalog) itemValue(typ string, pages map[string][]byte) (json.RawMessage, error) {
+func (c *catalog) itemValue(typ string, pages map[string][]byte, detail host.Detail) (json.RawMessage, error) {
 	if t := c.custom[typ]; t != nil {
-		return t.ShowState(t.AsOwnVersion(c.placement(), pages))
+		return t.ShowState(t.AsOwnVersion(c.placement(), pages), detail)
 	}
 	if c.isAbandoned(typ) {
 		return nil, problem("rejected", "no member has type %s any more", typ)
@@ -126,21 +128,34 @@ func (c *catalog) itemValue(typ string, pages map[string][]byte) (json.RawMessag
 	return json.RawMessage("null"), nil
 }
 
+// detailParam returns how much of each container r asks for.
+func detailParam(r *http.Request) host.Detail {
+	if boolParam(r, entriesParameter.name, true) {
+		return host.WithEntries
+	}
+	return host.WithoutEntries
+}
+
 // page converts one page of a listing to its JSON form.
-func (c *catalog) page(typ string, p raw.ListPage) Page {
-	t, out := c.custom[typ], Page{Items: []Item{}, More: p.More}
+func (c *catalog) page(typ string, p raw.ListPage, detail host.Detail) Page {
+	t, out, size := c.custom[typ], Page{Items: []Item{}, More: p.More}, 0
 	for _, it := range p.Items {
+		if size > calls.MaxPageBytes { // the JSON of a sparse blob is far larger than its pages
+			out.More = true
+			break
+		}
 		x := Item{Name: MakeName(it.Key), Member: it.Member, Stamp: it.Stamp, Value: json.RawMessage("null")}
 		if t != nil && t.IsOld(it.Pages) {
 			x.Old = true
 		} else if t != nil && t.IsNewer(t.AsOwnVersion(c.placement(), it.Pages)) {
 			x.Newer = true
-		} else if value, err := c.itemValue(typ, it.Pages); err != nil {
+		} else if value, err := c.itemValue(typ, it.Pages, detail); err != nil {
 			x.Error = err.Error() // the operator must be able to find this key, and to list those after it
 		} else {
 			x.Value = value
 		}
 		out.Items = append(out.Items, x)
+		size += len(x.Value)
 	}
 	return out
 }

@@ -40,10 +40,13 @@ type Client struct {
 	// until its context's deadline.
 	FailFast bool
 	// IsBulk is for commands that make many large requests, and so may cause an overload themselves.
-	// Requests are then also retried after "overloaded", and the pauses between attempts grow.
+	// Requests are then also retried after "overloaded", and the pauses between attempts grow. FailFast
+	// ends with the first success, because a member that restarts must not waste the work so far.
 	IsBulk bool
 	// RequestTimeout limits each request with its retries, unless it is 0.
 	RequestTimeout time.Duration
+
+	hasSucceeded atomic.Bool
 
 	mu    sync.Mutex
 	bases []string // http://host:port; the first one is asked first
@@ -289,6 +292,7 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 		}
 		err := c.attempt(ctx, method, bases[0], path, h, payload, out)
 		if err == nil {
+			c.hasSucceeded.Store(true)
 			return nil
 		}
 		if !mayRetry(err, retry) && !c.waitsOut(err) {
@@ -317,7 +321,7 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 		}
 		tried = 0
 		// Without a deadline, nothing would end the retries, so each endpoint gets only one attempt.
-		if !bounded || c.FailFast && errors.Is(err, ErrNoEndpoint) {
+		if !bounded || c.failsFast() && errors.Is(err, ErrNoEndpoint) {
 			return unknownIf(uncertain, err)
 		}
 		if !syncx.Sleep(ctx, delay) {
@@ -326,6 +330,8 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 		delay = c.nextDelay(delay, deadline)
 	}
 }
+
+func (c *Client) failsFast() bool { return c.FailFast && (!c.IsBulk || !c.hasSucceeded.Load()) }
 
 // waitsOut reports whether err is an overload after which c retries. The request has not run.
 func (c *Client) waitsOut(err error) bool { return c.IsBulk && errors.Is(err, rpc.ErrOverloaded) }

@@ -84,7 +84,7 @@ func (h *actorHandlers) find(ctx context.Context, r *http.Request, _ NoBody) (Hi
 			err = showErr
 		} else {
 			hit.Indexed, _ = json.Marshal(indexed) // a string or an integer
-			hit.Value, err = h.types.itemValue(typ, x.Pages)
+			hit.Value, err = h.types.itemValue(typ, x.Pages, detailParam(r))
 		}
 		if err != nil { // it must not hide the other hits
 			hit.Value = json.RawMessage("null")

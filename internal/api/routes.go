@@ -36,11 +36,12 @@ var (
 	currentParameter = optional("current", "boolean", "First catch up with the leader.")
 	seenParameter    = optional("seen_revision", "integer", "The revision of the current placement before the first attempt. "+
 		"The request is refused if its setting has changed since, so that a delayed attempt cannot undo a later request.")
-	typeParameter   = required("type", "string", "The actor type.")
-	afterParameter  = optional("after", "string", "Only keys after this one.")
-	prefixParameter = optional("prefix", "string", "Only keys that begin with this.")
-	logParameter    = optional("field", "string", "The log, if the type has several.")
-	lastParameter   = optional("last", "integer", "Without a valid cursor: begin with so many of the latest entries, not with the oldest.")
+	typeParameter    = required("type", "string", "The actor type.")
+	afterParameter   = optional("after", "string", "Only keys after this one.")
+	prefixParameter  = optional("prefix", "string", "Only keys that begin with this.")
+	entriesParameter = optional("entries", "boolean", "false: leave out the entries of maps, lists and blobs.")
+	logParameter     = optional("field", "string", "The log, if the type has several.")
+	lastParameter    = optional("last", "integer", "Without a valid cursor: begin with so many of the latest entries, not with the oldest.")
 
 	timeoutOnly    = []parameter{timeoutParameter}
 	findParameters = []parameter{
@@ -51,6 +52,7 @@ var (
 		optional("count", "boolean", "Only count the hits."),
 		optional("after", "string", "The field next of the previous page."),
 		optional("limit", "integer", "How many hits; the default is 100, and the most is 1000."),
+		entriesParameter,
 		timeoutParameter,
 	}
 	blockingParameters = []parameter{optional("index", "integer", indexAbout),
@@ -301,6 +303,7 @@ var (
 		summary: "The current state of a key, as server-sent events. States in between may be skipped." +
 			" The last event has the type problem.",
 		permission: methodNamed("watch"),
+		query:      []parameter{entriesParameter},
 		media:      "text/event-stream",
 	})
 	watchPrefix = rawRoute[NoBody, Watched]((*actorHandlers).watchAll, route{
@@ -308,7 +311,7 @@ var (
 		summary: "The current state of all keys with a prefix, as server-sent events. States in between may be " +
 			"skipped. An event of the type progress follows the existing keys.",
 		permission: methodNamed("watch"),
-		query:      []parameter{prefixParameter},
+		query:      []parameter{prefixParameter, entriesParameter},
 		media:      "text/event-stream",
 	})
 	readLog = rawRoute[NoBody, LogPage]((*actorHandlers).readLog, route{
@@ -337,12 +340,23 @@ var (
 		},
 		media: "text/event-stream",
 	})
-	Import = jsonRoute((*actorHandlers).importRows, route{
+	exportRows = jsonRoute((*actorHandlers).exportRows, route{
+		pattern: "GET /v1/export/{type}", name: "exportRows", right: Read, tag: keysTag,
+		summary: "A page of the whole states of a type, and of the entries of their logs. " +
+			"Types other than kv and counter need the right operate",
+		query: []parameter{prefixParameter, optional("after", "string", "The field next of the previous page."), timeoutParameter},
+	})
+	importRows = jsonRoute((*actorHandlers).importRows, route{
 		pattern: "POST /v1/import/{type}", name: "importValues", right: Write, tag: keysTag,
-		summary:    "Put the values of up to 1024 keys of the type kv, in any order and not atomically",
+		summary: "Store up to 1024 rows of an export, in any order and not atomically. " +
+			"Types other than kv need the right operate",
 		permission: methodNamed("put"),
 		query:      timeoutOnly,
 		retry:      retryWithKey,
+	})
+	ListColumns = jsonRoute((*actorHandlers).columns, route{
+		pattern: "GET /v1/columns/{type}", name: "listColumns", right: Read, tag: keysTag,
+		summary: "The fields of an exported state, as the columns of a table. It needs the same right as the export",
 	})
 	ListTypes = jsonRoute((*actorHandlers).typeMethods, route{
 		pattern: "GET /v1/types", name: "listTypes", right: Read, tag: keysTag,
@@ -357,6 +371,7 @@ var (
 			prefixParameter,
 			afterParameter,
 			optional("limit", "integer", "How many keys; the default is 100, and the most is 1000."),
+			entriesParameter,
 			timeoutParameter,
 		},
 	})

@@ -52,14 +52,14 @@ func TestImportIsAuthorizedLikePut(t *testing.T) {
 			}
 			return Write
 		}}
-		b, _ := json.Marshal(ImportRequest{Rows: []ImportRow{{Key: []byte("a")}, {Key: []byte("b")}}})
+		b, _ := json.Marshal(ImportRequest{Rows: []ImportRow{{Row: newRow("a")}, {Row: Row{RawKey: []byte("b")}}}})
 		for i, x := range []struct {
 			options Options
 			typ     string
 			want    int
 		}{
 			{permit("kv", "put"), "kv", http.StatusOK}, {permit("kv", "get"), "kv", http.StatusForbidden},
-			{permit("other", "put"), "other", http.StatusBadRequest}, {byKey, "kv", http.StatusForbidden},
+			{permit("other", "put"), "other", http.StatusForbidden}, {byKey, "kv", http.StatusForbidden},
 		} {
 			w := httptest.NewRecorder()
 			r := httptest.NewRequest(http.MethodPost, "http://localhost/v1/import/"+x.typ, bytes.NewReader(b))
@@ -93,8 +93,8 @@ func TestRetriedImportKeepsLaterWrite(t *testing.T) {
 	defer h.Close()
 	client := NewClient([]string{h.URL}, "", nil)
 	defer client.Close()
-	q := ImportRequest{Rows: []ImportRow{{Key: []byte("k"), Value: []byte("imported")}}}
-	if _, err := Import.At("kv").Call(ctx, client, q); err != nil {
+	q := ImportRequest{Rows: []ImportRow{{Row: newRow("k"), Value: []byte("imported")}}}
+	if _, err := importRows.At("kv").Call(ctx, client, q); err != nil {
 		t.Fatal(err)
 	}
 	if got, _, err := kv.New(c).Get(ctx, "k"); err != nil || string(got) != "later" {

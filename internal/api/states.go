@@ -112,7 +112,7 @@ func (c *catalog) stateFields(r *http.Request, typ string, pages map[string][]by
 	case c.custom[typ] == nil && only != "":
 		return nil, problem("bad-request", "type %s has no fields; leave out field", typ)
 	case c.custom[typ] == nil: // kv and counter have one value, and no fields
-		return []StateField{{Name: typ, Decoded: makeDecoded(c.itemValue(typ, pages))}}, nil
+		return []StateField{{Name: typ, Decoded: makeDecoded(c.itemValue(typ, pages, host.WithEntries))}}, nil
 	}
 	fields, err := c.custom[typ].ShowFields(c.custom[typ].AsOwnVersion(c.placement(), pages))
 	if err != nil {

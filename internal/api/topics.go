@@ -14,6 +14,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 	"chainmail/rpc"
 	"chainmail/topic"
 )
@@ -199,7 +200,9 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 func (c *catalog) topicEvent(t anyTopic, e topic.Event[any]) TopicEvent {
 	out := TopicEvent{Partition: e.Partition, Offset: e.Offset, Time: e.Time, Name: MakeName(e.Key)}
 	var err error
-	out.Value, err = t.ValueJSON(e.Value, c.itemValue)
+	out.Value, err = t.ValueJSON(e.Value, func(typ string, pages map[string][]byte) (json.RawMessage, error) {
+		return c.itemValue(typ, pages, host.WithEntries)
+	})
 	if err != nil {
 		out.Error = err.Error()
 	}

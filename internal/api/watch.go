@@ -62,7 +62,7 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 	}
 	ctx, done := h.long.untilClosed(r.Context())
 	defer done()
-	s := h.long.newStream(w)
+	s, detail := h.long.newStream(w), detailParam(r)
 	return h.long.sendEvents(s, r, func(yield func(event, error) bool) {
 		for e, err := range events(ctx, s, typ) {
 			if e.Key == "" { // a progress notification
@@ -70,7 +70,7 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 			}
 			out := Watched{MakeName(e.Key), json.RawMessage("null")}
 			if err == nil && len(e.State) > 0 {
-				out.Value, err = h.types.itemValue(typ, e.State)
+				out.Value, err = h.types.itemValue(typ, e.State, detail)
 				if err != nil { // it ends the watch of a whole prefix, so the operator needs the key
 					err = fmt.Errorf("key %q: %w", e.Key, err)
 				}

@@ -1,11 +1,11 @@
-// Package rows reads files as key/value rows, and imports them into kv actors. In a CSV file, one
-// column is the key, and the value is a JSON object of all columns. In the output of `kv export`,
-// each line is a JSON object with a key and its value.
+// Package rows reads and writes the files of imports and exports, and sends their rows to a cluster.
 //
-// CSV and JSONLines read records, and know nothing of kv. FromCSV and FromExport make rows of them.
-// Table and TableWriter read and write the objects of any type as CSV with typed columns.
-// NewSpool reads and checks all rows before Import stores the first. Memory does not grow with the
-// file. A fault in a line is a *textio.Error, and docs/reference/files.md has the rules for users.
+// CSV and JSONLines read records. Table and TableWriter read and write JSON objects as CSV with typed
+// columns. states.go makes rows of these for any actor type, values.go for the simpler files of kv, and
+// export.go writes both. NewSpool reads all rows, and an Importer has a member check them before it
+// stores the first. Memory does not grow with the file.
+//
+// A fault in a line is a *textio.Error, and docs/reference/files.md has the rules for users.
 package rows
 
 import (
@@ -15,11 +15,10 @@ import (
 	"iter"
 
 	"chainmail/internal/actors/kinds"
-	"chainmail/internal/api"
 	"chainmail/internal/textio"
 )
 
-// Row is a key and its value to import into a kv actor, with their line number in the file.
+// Row is a key and its value, with their line number in the file.
 type Row struct {
 	Line  int
 	Key   string
@@ -28,29 +27,7 @@ type Row struct {
 
 const maxKey = 1 << 10 // the engine's limit
 
-// Exported is one line of the output of `kv export`.
-type Exported struct {
-	api.Name
-	api.Content
-}
-
-// FromExport returns the rows of an export file. name is the file name for error messages.
-func FromExport(r io.Reader, name string) iter.Seq2[Row, error] {
-	in := newJSONLines(r, name, maxKVObjectBytes)
-	return Checked(name, kinds.MaxValue, func() (row Row, err error) {
-		var x Exported
-		if row.Line, err = in.Next(&x); err != nil {
-			return row, err
-		}
-		row.Key = x.String()
-		if row.Value, err = x.Bytes(); err != nil {
-			return row, textio.Errorf(name, row.Line, "%w", err)
-		}
-		return row, nil
-	})
-}
-
-// FromCSV returns the rows of a CSV file.
+// FromCSV returns the rows of a CSV file as values of kv. Each is a JSON object with a string for each column.
 func FromCSV(in *CSV) iter.Seq2[Row, error] {
 	fields := map[string]string{}
 	return Checked(in.lines.Name, kinds.MaxValue, func() (Row, error) {

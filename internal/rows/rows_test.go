@@ -3,6 +3,7 @@ package rows
 import (
 	"bytes"
 	"encoding/csv"
+	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"testing"
 
 	"chainmail/cmd/cluster/demo/navaids"
+	"chainmail/internal/api"
 )
 
 // readCSV returns the rows of a file with the key column id and its notes, or its error.
@@ -113,7 +115,11 @@ func readExport(r io.Reader) (result string) {
 	}
 	defer spool.Close()
 	for row := range spool.Rows() {
-		result += fmt.Sprintf("%d:%s=%s ", row.Line, row.Key, row.Value)
+		var sent api.ImportRow
+		if err := json.Unmarshal(row.Value, &sent); err != nil {
+			return err.Error()
+		}
+		result += fmt.Sprintf("%d:%s=%s ", row.Line, sent.Name(), sent.Value)
 	}
 	return result
 }

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"fmt"
 	"hash/maphash"
 	"io"
 	"iter"
@@ -20,9 +21,20 @@ import (
 //
 //	line (8 bytes) | length of key (4) | length of value (4) | key | value
 type Spool struct {
-	storage disk.Scratch
-	count   int   // of the rows
-	bytes   int64 // of the rows
+	storage    disk.Scratch
+	count      int   // of the rows
+	bytes      int64 // of the rows
+	hasUnkeyed bool  // a row has the key "", which any number of them may have
+}
+
+// duplicateError says that two rows give a key different values.
+type duplicateError struct {
+	key         string
+	first, last int // their lines
+}
+
+func (e *duplicateError) Error() string {
+	return fmt.Sprintf("key %q is already in line %d, with another value; keep one of them", e.key, e.first)
 }
 
 const rowHeadBytes = 16
@@ -72,7 +84,9 @@ func (s *Spool) write(list iter.Seq2[Row, error], keys *keyIndex, progress func(
 		if _, err := out.Write(b); err != nil {
 			return err
 		}
-		if err := keys.add(row.Key, s.bytes); err != nil {
+		if row.Key == "" {
+			s.hasUnkeyed = true
+		} else if err := keys.add(row.Key, s.bytes); err != nil {
 			return err
 		}
 		s.count++
@@ -107,8 +121,8 @@ func (s *Spool) checkKeys(keys *keyIndex, name string) error {
 		later, errLater := readRow(s.from(laterAt))
 		if first.Key == later.Key && !bytes.Equal(first.Value, later.Value) && laterAt < conflictAt {
 			conflictAt = laterAt
-			conflict = textio.Errorf(name, later.Line, "key %q is already in line %d, with another value; keep one of them",
-				later.Key, first.Line)
+			twice := &duplicateError{later.Key, min(first.Line, later.Line), max(first.Line, later.Line)}
+			conflict = &textio.Error{Name: name, Line: twice.last, Err: twice}
 		}
 		return first.Key == later.Key, cmp.Or(errFirst, errLater)
 	})

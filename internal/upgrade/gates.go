@@ -68,3 +68,7 @@ const BucketDigests = 4
 // RestorePauses is the cluster version from which a restore pauses delivery only for its own keys. An older
 // member would go on delivering to them.
 const RestorePauses = 4
+
+// Imports is the cluster version from which a key gets a whole state from an import, and a log may await
+// imported entries. An older member would refuse that method, and would append to such a log.
+const Imports = 4

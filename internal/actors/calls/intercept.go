@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/binenc"
 	"chainmail/rpc"
 )
@@ -18,6 +19,9 @@ func Called(q *protocol.Request) rpc.Message {
 	m := rpc.Message{Type: q.Key.Type, Key: shownKey(q).Name, Method: method}
 	if strings.HasPrefix(q.Method, protocol.FindMethodPrefix) { // an index query may return any key
 		m.Key = "*"
+	}
+	if q.Method == protocol.ImportMethod && m.Type == kinds.KV { // whoever may put a value may import it
+		m.Method = kinds.Put
 	}
 	if q.Method == protocol.ReadSegmentMethod && protocol.IsSegmentType(m.Type) { // it answers only for the key of its log
 		body := binenc.NewReader(q.Body)

@@ -49,6 +49,8 @@ func (h builtinActor) run(e *protocol.Execute) *protocol.Executed {
 			e.Key.Type, h.cfg.Caller.Self))
 	case e.Method == protocol.WatchMethod:
 		return h.runWatch(h.incomingContext(e), e, new(kinds.Removals)) // these types have one page
+	case e.Method == protocol.ImportMethod:
+		handler = importBuiltin
 	}
 	table, isCached := h.dedupTable(e)
 	if table != nil { // the call has a request ID, so a retry must not run it again
@@ -60,7 +62,8 @@ func (h builtinActor) run(e *protocol.Execute) *protocol.Executed {
 		}
 	}
 	x := h.callBuiltin(handler, e)
-	if len(x.Changes) > 0 && e.Key.Type == kinds.KV { // each write of a kv value sets its TTL
+	setsTTL := e.Key.Type == kinds.KV && e.Method != protocol.ImportMethod // an import brings its own
+	if len(x.Changes) > 0 && setsTTL {
 		x.Changes = due.RenewExpiry(x.Changes, e.State, e.TTL, h.Now)
 	}
 	return recordRequest(table, e, x)

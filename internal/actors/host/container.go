@@ -33,6 +33,8 @@ const MaxBlob = 1 << 30
 type anyContainer interface {
 	// slot returns the field that points to the container's pages. It also identifies the container.
 	slot() **Pages
+	// key returns the type of a Map's keys.
+	key() reflect.Type
 	// elem returns the type of the values, or nil for bytes.
 	elem() reflect.Type
 	// layout identifies how the container names its pages. Containers with different layouts
@@ -52,6 +54,8 @@ const (
 )
 
 func (c *Container[K, V]) slot() **Pages { return &c.p }
+
+func (c *Container[K, V]) key() reflect.Type { return reflect.TypeFor[K]() }
 
 func (c *Container[K, V]) elem() reflect.Type {
 	if c.layout() == blobLayout {

@@ -13,7 +13,8 @@
 //	shape.go                                  its fields, as members compare them in a rollout
 //	message.go                                its messages, which must lose no field that is set
 //	programs.go                               which fields the programs of other members have
-//	json.go, show.go                          its messages and states as JSON
+//	json.go, show.go, containerjson.go        its messages, states and containers as JSON
+//	portable.go, portablelog.go               its states and logs as an export has them
 //
 // These run its handlers:
 //
@@ -23,6 +24,7 @@
 //	turn.go, context.go, redact.go            what a handler may do; its context; keys in its errors
 //	outcomes.go, records.go                   calls with an idempotency key; older and restored outcomes
 //	delete.go, watch.go                       an operator's delete; watchers and change feeds
+//	import.go                                 checks and stores an imported state
 //
 // These store its state:
 //

@@ -203,7 +203,8 @@ func FuzzShow(f *testing.F) {
 	f.Add("In", []byte{0x81})
 	f.Add("L/", []byte{})
 	f.Fuzz(func(t *testing.T, name string, data []byte) {
-		host.TypeOf(typ).ShowState(map[string][]byte{name: data})
+		host.TypeOf(typ).ShowState(map[string][]byte{name: data}, host.WithEntries)
+		host.TypeOf(typ).Export(map[string][]byte{name: data})
 		if st, err := host.TypeOf(typ).Load(protocol.NewPages([]protocol.Page{{Name: name, Data: data}})); err == nil {
 			func() {
 				defer func() {

@@ -203,9 +203,8 @@ type indexedValue struct {
 // Queries find the key even if the claim fails.
 func (u *indexUpdate) addTerm(ctx context.Context, v indexedValue, marks indexMarks) (err error) {
 	index, value := v.index, v.value
-	if len(value) > MaxValueBytes {
-		return protocol.Errorf(protocol.AppInvalid, "%s would have a value of more than %d bytes in index %s; "+
-			"index a hash of it instead", u.i.key, MaxValueBytes, index.Name)
+	if err := index.checkValue(u.i.key, value); err != nil {
+		return err
 	}
 	page := protocol.Change{Name: protocol.TermPrefix + protocol.Term(index.Name, value)}
 	token, exists := u.e.State.Data(page.Name)
@@ -221,6 +220,15 @@ func (u *indexUpdate) addTerm(ctx context.Context, v indexedValue, marks indexMa
 		u.x.Changes = append(u.x.Changes, page)
 	}
 	return err
+}
+
+// checkValue returns an error if the key k cannot have a value in x.
+func (x *Index) checkValue(k protocol.Key, value string) error {
+	if len(value) > MaxValueBytes {
+		return protocol.Errorf(protocol.AppInvalid, "%s would have a value of more than %d bytes in index %s; "+
+			"index a hash of it instead", k, MaxValueBytes, x.Name)
+	}
+	return nil
 }
 
 // distinctValues returns the distinct values under which x must list a state, sorted.

@@ -175,6 +175,8 @@ func (i *instance) runWithoutLoading(ctx *turnCtx, e *protocol.Execute) *protoco
 		return i.runLog(ctx, e)
 	case protocol.WatchMethod:
 		return i.h.runWatch(ctx, e, &i.removals)
+	case protocol.ImportMethod:
+		return i.runImport(ctx, e)
 	case holdsMethod:
 		return i.runHolds(e)
 	case skipIndexesMethod:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/logs"
 )
 
 // The internal methods that every actor type of an application has, besides holdsMethod and those
@@ -28,6 +29,7 @@ type hostMethod struct {
 	isJob          bool   // its changes are made by the actor's own Run function
 	mayBeReminder  bool   // reminders run under this name
 	updatesIndexes bool   // even if the state has not changed
+	resumesRun     bool   // it does not load the actor, and yet starts the Run function of a marked key
 }
 
 var hostMethods = map[string]hostMethod{
@@ -39,6 +41,9 @@ var hostMethods = map[string]hostMethod{
 	holdsMethod:   {isReadOnly: true},
 
 	skipIndexesMethod: {},
+
+	protocol.ImportMethod: {resumesRun: true},
+	logs.ImportMethod:     {resumesRun: true},
 }
 
 // hostMethodOf returns the properties of the named method, which are zero unless it is in

@@ -76,7 +76,7 @@ func TestShowState(t *testing.T) {
 	for name, p := range pages {
 		kept[name] = p.Data
 	}
-	got, err := host.TypeOf(actor.NewType("typ", actor.Options[state]{Codec: actor.Protobuf})).ShowState(kept)
+	got, err := host.TypeOf(actor.NewType("typ", actor.Options[state]{Codec: actor.Protobuf})).ShowState(kept, host.WithoutEntries)
 	if want := `{"F":"+Inf","M":{"pages":1},"V":true,"group.L":{"pages":0},"named":0}`; err != nil || string(got) != want {
 		t.Errorf("%s, %v; %s is wanted", got, err, want)
 	}

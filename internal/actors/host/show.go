@@ -24,8 +24,20 @@ const BlobBlockBytes = 4 << 10
 
 // ContainerSummary stands for a Map, List or Blob in the result of ShowState.
 type ContainerSummary struct {
-	Pages int `json:"pages"`
+	Pages   int             `json:"pages"`             // the number of entries, or of a blob's blocks
+	First   uint64          `json:"first,omitempty"`   // the index of a list's first element
+	Entries json.RawMessage `json:"entries,omitempty"` // an object, an array, or the bytes of a blob in base64
+	Error   string          `json:"error,omitempty"`   // why the entries cannot be shown
 }
+
+// Detail says how much ShowState shows of a Map, List or Blob.
+type Detail uint8
+
+// The values of Detail.
+const (
+	WithEntries Detail = iota
+	WithoutEntries
+)
 
 // LogSummary stands for a Log in the result of ShowState.
 type LogSummary struct {
@@ -48,9 +60,9 @@ func (d *Type) ShownTypes(yield func(string, reflect.Type) bool) {
 	}
 }
 
-// ShowState renders a key's pages as a JSON object: fields with their values, and containers with
-// the number of their pages.
-func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
+// ShowState renders a key's pages as a JSON object: fields with their values, and containers as
+// a ContainerSummary or a LogSummary.
+func (d *Type) ShowState(pages map[string][]byte, detail Detail) (json.RawMessage, error) {
 	if d.IsOld(pages) { // if Migrate fails, ShowFields has wrong zeros, of which JSON cannot warn
 		converted, err := d.migratedPages(pages)
 		if err != nil {
@@ -70,7 +82,7 @@ func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 		case logLayout:
 			out[f.Name], err = f.logSummary()
 		default:
-			out[f.Name] = ContainerSummary{len(f.entryNames())}
+			out[f.Name] = f.summary(detail)
 		}
 		if err != nil {
 			return nil, err
@@ -151,7 +163,22 @@ func (d *Type) ReadAll(pages map[string][]byte) (any, error) {
 
 // Value returns the value of a field that is not a container.
 func (f *ShownField) Value() (json.RawMessage, error) {
-	return f.showPage(f.field.name, f.d.State.FieldByIndex(f.field.index).Type)
+	return f.showPage(f.field.name, f.goType())
+}
+
+func (f *ShownField) goType() reflect.Type { return f.d.State.FieldByIndex(f.field.index).Type }
+
+func (f *ShownField) summary(detail Detail) ContainerSummary {
+	s := ContainerSummary{Pages: len(f.entryNames()), First: f.first()}
+	if detail == WithoutEntries {
+		return s
+	}
+	var err error
+	s.Entries, err = f.whole()
+	if err != nil { // one entry must not hide the other fields, or end a watch
+		s.Error = err.Error()
+	}
+	return s
 }
 
 func (f *ShownField) logSummary() (LogSummary, error) {

@@ -28,6 +28,8 @@
 //  6. Until its sweep has ended, a redaction goes along with each redirect to a segment, and with
 //     each answer to "do you need me?".
 //
+// import.go says how an import fills a log.
+//
 // # Pages
 //
 //	FIELD/                  the first and the next offset, and the bytes ever appended

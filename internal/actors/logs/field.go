@@ -54,6 +54,8 @@ type fieldHead struct {
 	SegmentsNext  uint64      `json:"SegmentsNext"`
 	Redactions    uint64      `json:"Redactions"` // how many there have been
 	Pending       []Redaction `json:"Pending"`    // those whose sweeps have not ended
+	// Awaited is the offset up to which an import will bring entries, or 0; see import.go.
+	Awaited uint64 `json:"Awaited,omitempty"`
 	// Reserved takes the room that Maintain needs to seal, and is never committed. The size of a handler's changes is
 	// checked before that. If the core refused a write that has passed this check, its message would be tried for ever.
 	Reserved []byte `json:"Reserved,omitempty"`
@@ -149,16 +151,26 @@ func (f *Field) CheckBacklog(e *protocol.Execute) error {
 
 // AppendEntry adds an entry with an encoded value, in the turn of e.
 func (f *Field) AppendEntry(e *protocol.Execute, key string, value []byte, now int64) error {
-	b := Batch{Records: append(binenc.Append(nil, key), value...)}
-	switch {
-	case len(key) > MaxKeyBytes || len(value) > MaxEntryBytes:
+	if err := cmp.Or(f.checkImported(), checkEntry(f.name, key, value)); err != nil {
+		return err
+	}
+	return f.appendBatch(e, Batch{Time: now, Records: append(binenc.Append(nil, key), value...)})
+}
+
+func checkEntry(field, key string, value []byte) error {
+	if len(key) > MaxKeyBytes || len(value) > MaxEntryBytes {
 		return Refuse(rpc.ErrRejected, "an entry of log %s has a key of %d bytes and a value of %d; "+
-			"at most %d and %d are allowed", f.name, len(key), len(value), MaxKeyBytes, MaxEntryBytes)
-	case f.Bytes+int64(b.Size()) > MaxBytes:
+			"at most %d and %d are allowed", field, len(key), len(value), MaxKeyBytes, MaxEntryBytes)
+	}
+	return nil
+}
+
+func (f *Field) appendBatch(e *protocol.Execute, b Batch) error {
+	if f.Bytes+int64(b.Size()) > MaxBytes {
 		return Refuse(rpc.ErrRejected, "log %s is full with %d GiB; call Trim, or continue in another key",
 			f.name, MaxBytes>>30)
 	}
-	f.Append(b.Records, 1, now)
+	f.Append(b.Records, 1, b.Time)
 	f.appended += int64(b.Size())
 	if f.mustSeal(e) {
 		f.head.Reserved = make([]byte, sealBytes)
@@ -210,6 +222,9 @@ func (r Redaction) apply(b *Batch) bool {
 
 // Redact erases the selected entries of the tail. For those in segments, r becomes pending.
 func (f *Field) Redact(r Redaction) error {
+	if err := f.checkImported(); err != nil { // it would miss the entries that are still to come
+		return err
+	}
 	inSegments := r
 	inSegments.To = min(r.To, f.sentEnd())
 	if first, next := f.segmentNumbers(); first < next && r.From < inSegments.To && !slices.Contains(f.head.Pending, inSegments) {

@@ -218,7 +218,7 @@ func (w *write) sendSweep(method, field string, segment uint64, s sweep) {
 		messages.Message{To: SegmentKey(w.e.Key, field, segment), Method: method, Body: encode(&s), ReplyTo: method})
 }
 
-// RunKey answers a query about the logs of a key. It needs only the pages, and does not load the actor.
+// RunKey runs a query or an import for the logs of a key. It needs only the pages, and does not load the actor.
 func RunKey(e *protocol.Execute) (x *protocol.Executed, err error) {
 	x, w := e.Outcome(), newWrite(e, nil)
 	switch e.Method {
@@ -229,6 +229,9 @@ func RunKey(e *protocol.Execute) (x *protocol.Executed, err error) {
 		f := Open(w, field)
 		x.Body = encode(f.listing(n))
 		err = f.err
+	case ImportMethod:
+		x.Body, err = w.runImport()
+		x.Changes = w.changes
 	default:
 		err = protocol.Errorf(protocol.AppInvalid, "%s is no segment of a log", e.Key)
 	}

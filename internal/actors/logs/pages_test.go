@@ -153,5 +153,8 @@ func TestStoredAndSentFieldsAreListed(t *testing.T) {
 		"listing": reflect.TypeFor[listing](),
 		"read":    reflect.TypeFor[Request](),
 		"chunk":   reflect.TypeFor[Chunk](),
+
+		"import":   reflect.TypeFor[importRequest](),
+		"imported": reflect.TypeFor[importAnswer](),
 	})
 }

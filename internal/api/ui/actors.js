@@ -63,10 +63,10 @@ export function KeysPage({ overview, type, query }) {
   const index = query.get("index") ?? "";
   const text = query.get("search") ?? "";
   const after = query.get("after") ?? ""; // a result of encodeKey, or the cursor of an index
-  const indexQuery = new URLSearchParams({ ...text && { value: text }, after, limit: pageSize });
+  const indexQuery = new URLSearchParams({ ...text && { value: text }, after, limit: pageSize, entries: false });
   const page = useLoad(getKeys, index
     ? `indexes/${encodeURIComponent(type)}/${encodeURIComponent(index)}?${indexQuery}`
-    : `actors?${new URLSearchParams({ type, prefix: text, limit: pageSize })}&after=${after}`);
+    : `actors?${new URLSearchParams({ type, prefix: text, limit: pageSize, entries: false })}&after=${after}`);
   const indexes = useLoad(getIndexes, "indexes").data?.filter(x => x.type === type).map(x => x.index) ?? (index ? [index] : []);
   return html`
     <${Title} text=${type} parents=${[["Actors", "#/actors"]]} />

@@ -1,0 +1,356 @@
+package host
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
+	"chainmail/internal/binenc"
+)
+
+// Portable is the state of a key in a form that people can read and edit, and that any cluster with its type
+// can import. The entries of its logs are separate; see PortableEntry.
+type Portable struct {
+	Schema  *int      `json:"schema,omitempty"` // the schema version; nil: the current one
+	Expires time.Time `json:"expires,omitzero"` // zero: as the TTL of the type says
+	Renews  bool      `json:"renews,omitempty"` // the next write replaces Expires, by the TTL of the type
+	// State is an object with the fields. Those that are left out are zero.
+	State json.RawMessage       `json:"state,omitempty"`
+	First map[string]uint64     `json:"first,omitempty"` // the indexes with which lists begin, unless they are 0
+	Logs  map[string]LogSummary `json:"logs,omitempty"`
+	Token uint64                `json:"token,omitempty"` // the last fencing token that the key has issued
+	// Raw has the stored pages of what State cannot express, by the stored names of the fields: hidden fields,
+	// those of other programs, values that JSON would change, and the reminders.
+	Raw map[string][]byte `json:"raw,omitempty"`
+}
+
+// SetExpiry sets Expires and Renews from the pages of a key.
+func (p *Portable) SetExpiry(pages map[string][]byte) error {
+	state := onePage(pages, protocol.ExpiryPage)
+	if state.HasState() {
+		x := due.ExpiryOf(state)
+		p.Expires = x.At.Time().UTC()
+		p.Renews = !x.IsFixed
+	}
+	return kinds.CheckExpiry(state)
+}
+
+// onePage returns only the named one of pages, if it is there.
+func onePage(pages map[string][]byte, name string) protocol.Pages {
+	if data, isStored := pages[name]; isStored {
+		return protocol.NewPages([]protocol.Page{{Name: name, Data: data}})
+	}
+	return protocol.Pages{}
+}
+
+// AddExpiry is the inverse of SetExpiry.
+func (p *Portable) AddExpiry(pages map[string][]byte) {
+	if !p.Expires.IsZero() {
+		pages[protocol.ExpiryPage] = due.Expiry{At: due.WallOf(p.Expires), IsFixed: !p.Renews}.Change().Data
+	}
+}
+
+// CheckPortable returns an error if the keys of d make no sense without others, or without their messages.
+func (d *Type) CheckPortable() error {
+	switch {
+	case d.isDerived:
+		return fmt.Errorf("type %s has the unique values or the logs of another; name that one", d.Name)
+	case d.library() != "" || d.CheckDelete != nil:
+		return fmt.Errorf("type %s belongs to a workflow or a topic, which only a snapshot can copy", d.Name)
+	}
+	return nil
+}
+
+// exportedName returns the name of the field plan[i] in Portable.State, or "" if it is not there.
+func (d *Type) exportedName(i int) string {
+	f := &d.plan[i]
+	if f.isLog || slices.ContainsFunc(d.plan[:i], func(other field) bool { return other.jsonName == f.jsonName }) {
+		return ""
+	}
+	return f.jsonName
+}
+
+// ExportedFields yields the name and the type of each field in Portable.State.
+func (d *Type) ExportedFields(yield func(string, reflect.Type) bool) {
+	for i, f := range d.plan {
+		t := d.State.FieldByIndex(f.index).Type
+		if f.isContainer {
+			t = reflect.TypeFor[json.RawMessage]()
+		}
+		if name := d.exportedName(i); name != "" && !yield(name, t) {
+			return
+		}
+	}
+}
+
+// Export converts the pages of a key, and returns which entries of its logs belong to them. A state of an
+// earlier schema version is migrated.
+func (d *Type) Export(pages map[string][]byte) (p Portable, ranges []LogRange, _ error) {
+	err := try(func() (err error) {
+		if stored, _ := schemaVersionIn(pages); stored != d.SchemaVersion {
+			if pages, err = d.migratedPages(pages); err != nil {
+				return err
+			}
+		}
+		p.Schema = &d.SchemaVersion
+		if err := errors.Join(p.SetExpiry(pages), d.exportFields(&p, pages)); err != nil {
+			return err
+		}
+		if p.Token, err = kinds.LastToken(onePage(pages, protocol.TokenPage)); err != nil {
+			return err
+		}
+		ranges, err = d.exportLogs(&p, pages)
+		return err
+	})
+	return p, ranges, err
+}
+
+// exportFields sets State, First and Raw.
+func (d *Type) exportFields(p *Portable, pages map[string][]byte) error {
+	if _, err := schemaVersionIn(pages); err != nil {
+		return err
+	}
+	isInState := make(map[string]bool, len(d.plan))
+	state := []byte("{")
+	for i := range d.plan {
+		name := d.exportedName(i)
+		if name == "" {
+			continue
+		}
+		f := d.shownField(d.plan[i], pages)
+		text, err := f.exported()
+		if err != nil {
+			return err
+		}
+		isInState[f.field.name] = f.survives(text)
+		if !isInState[f.field.name] {
+			text = ifReadable(text)
+			put(&p.Raw, f.field.name, []byte{}) // even a zero value may not survive, which has no page
+		}
+		if text != nil {
+			state = append(append(appendName(state, name), text...), ',')
+		}
+		if first := f.first(); first > 0 {
+			put(&p.First, name, first)
+		}
+	}
+	p.State = append(bytes.TrimSuffix(state, []byte(",")), '}')
+	for _, name := range slices.Sorted(maps.Keys(pages)) {
+		field, _, _ := strings.Cut(name, "/")
+		if _, isLog := pages[logs.PagePrefix(field)]; !isInState[field] && !isLog && isPortablePage(name) {
+			put(&p.Raw, field, binenc.Append(binenc.Append(p.Raw[field], name[len(field):]), pages[name]))
+		}
+	}
+	return nil
+}
+
+// put adds an entry to a map that may be nil.
+func put[V any](m *map[string]V, key string, value V) {
+	if *m == nil {
+		*m = map[string]V{}
+	}
+	(*m)[key] = value
+}
+
+// isPortablePage reports whether Portable.Raw may have a page. The cluster derives or owns all others.
+func isPortablePage(name string) bool {
+	return name != "" && !protocol.IsInternal(name) ||
+		strings.HasPrefix(name, hiddenPrefix) || strings.HasPrefix(name, due.ReminderPrefix)
+}
+
+// exported returns the value of a field in Portable.State. It is nil if JSON has none, as for an infinite number.
+func (f *ShownField) exported() (json.RawMessage, error) {
+	if f.Container != "" {
+		return f.whole()
+	}
+	v, err := f.decodePage(f.field.name, f.goType())
+	if err != nil {
+		return nil, err
+	}
+	text, _ := codec.MarshalJSON(v.Interface())
+	return text, nil
+}
+
+// ifReadable returns text, or nil if the reader of a file would refuse it. A json.RawMessage may have invalid text,
+// and two keys of a Go map may get the same name.
+func ifReadable(text json.RawMessage) json.RawMessage {
+	if _, err := parseAs[json.RawMessage](text); err != nil || !utf8.Valid(text) {
+		return nil
+	}
+	return text
+}
+
+// survives reports whether an import of text would give the field its stored value.
+func (f *ShownField) survives(text json.RawMessage) bool {
+	if f.layout == blobLayout {
+		return true
+	}
+	again := *f
+	again.pages = map[string][]byte{}
+	if text == nil || !utf8.Valid(text) || again.parse(text, f.first()) != nil {
+		return false
+	}
+	names, againNames, t := []string{f.field.name}, []string{f.field.name}, f.goType()
+	if f.Container != "" {
+		names = f.entryNames()
+		againNames = again.entryNames()
+		t = f.field.elem
+	}
+	return len(names) == len(againNames) && !slices.ContainsFunc(names, func(name string) bool {
+		stored, isStored := f.pages[name]
+		parsed, isParsed := again.pages[name]
+		return isStored != isParsed || !f.d.isSameValue(&f.field, t, stored, parsed)
+	})
+}
+
+// isSameValue reports whether a stored page of f has the same t as a page that this program has encoded.
+func (d *Type) isSameValue(f *field, t reflect.Type, stored, encoded []byte) bool {
+	if bytes.Equal(stored, encoded) {
+		return true
+	}
+	v := reflect.New(t)
+	hasUnknownFields := !bytes.Equal(f.page.KeepUnknown(f.merger, stored, encoded), encoded)
+	if hasUnknownFields || f.page.Decode(stored, v.Interface()) != nil {
+		return false
+	}
+	// An earlier program may have stored it, whose struct had fewer fields.
+	again, err := f.page.Encode(v.Interface())
+	if err != nil || len(again) != len(encoded) { // Stores alone would take -0 for 0
+		return false
+	}
+	isCustom := codec.Base(d.Codec) == nil // it may encode the entries of a map in any order
+	return bytes.Equal(again, encoded) || isCustom && f.page.Stores(encoded, v.Elem())
+}
+
+// PagesOf is the inverse of Export. The logs among the pages await their entries. now is the cluster time.
+func (d *Type) PagesOf(p *Portable, now due.Wall) (map[string][]byte, error) {
+	if p.Schema != nil && *p.Schema != d.SchemaVersion {
+		return nil, fmt.Errorf("it has schema version %d, and type %s has %d; import it with the program that has "+
+			"exported it, or convert its fields and remove schema", *p.Schema, d.Name, d.SchemaVersion)
+	}
+	if p.Token > math.MaxInt64 { // the next ones must be higher
+		return nil, fmt.Errorf("its fencing token %d is too large", p.Token)
+	}
+	pages := map[string][]byte{}
+	if p.Token > 0 {
+		pages[protocol.TokenPage] = kinds.TokenChange(p.Token).Data
+	}
+	if err := try(func() error { return d.importFields(p, pages) }); err != nil {
+		return nil, err
+	}
+	if err := d.importLogs(p, pages, now); err != nil {
+		return nil, err
+	}
+	// The rule is that of stampSchemaVersion.
+	isField := func(name string) bool { return !protocol.IsInternal(name) }
+	hasField := slices.ContainsFunc(slices.Collect(maps.Keys(pages)), isField)
+	if d.SchemaVersion > 0 || !hasField {
+		pages[schemaPage] = d.schemaChange().Data
+	}
+	if d.TTL > 0 {
+		pages[protocol.ExpiryPage] = due.Expiry{At: now.Add(d.TTL)}.Change().Data
+	}
+	p.AddExpiry(pages)
+	return pages, nil
+}
+
+// importFields is the inverse of exportFields.
+func (d *Type) importFields(p *Portable, pages map[string][]byte) error {
+	var state map[string]json.RawMessage
+	if json.Unmarshal(p.State, &state) != nil || state == nil {
+		return errors.New("state must be an object with the fields")
+	}
+	if err := d.unpackRaw(p.Raw, pages); err != nil {
+		return err
+	}
+	first := maps.Clone(p.First)
+	for i := range d.plan {
+		name := d.exportedName(i)
+		if name == "" {
+			continue
+		}
+		f := d.shownField(d.plan[i], pages)
+		var err error
+		if _, isRaw := p.Raw[f.field.name]; isRaw {
+			err = f.checkUnedited(state[name], first[name])
+		} else {
+			err = f.parse(state[name], first[name])
+		}
+		if err != nil {
+			return fmt.Errorf("field %s: %w", name, err)
+		}
+		delete(state, name)
+		if f.layout == listLayout {
+			delete(first, name)
+		}
+	}
+	if len(first) > 0 {
+		return fmt.Errorf("first names %.100q, which is no list of type %s", slices.Min(slices.Collect(maps.Keys(first))), d.Name)
+	}
+	if len(state) > 0 {
+		return fmt.Errorf("type %s has no field %.100q; it has %q", d.Name,
+			slices.Min(slices.Collect(maps.Keys(state))), slices.Sorted(maps.Keys(maps.Collect(d.ExportedFields))))
+	}
+	return nil
+}
+
+// unpackRaw adds the pages in Portable.Raw to pages.
+func (d *Type) unpackRaw(raw, pages map[string][]byte) error {
+	if len(raw) == 0 {
+		return nil
+	}
+	for field, packed := range raw {
+		r := binenc.NewReader(packed)
+		for r.More() {
+			name := field + r.Text()
+			pages[name] = r.Bytes()
+			if of, _, _ := strings.Cut(name, "/"); of != field || !isPortablePage(name) || d.isLog(field) {
+				r.Fail()
+			}
+		}
+		if r.Bad() {
+			return fmt.Errorf("raw has no valid pages for %.100q; export the key again", field)
+		}
+	}
+	_, err := d.ReadAll(withPage(pages, d.schemaChange()))
+	return err
+}
+
+func withPage(pages map[string][]byte, ch protocol.Change) map[string][]byte {
+	pages = maps.Clone(pages)
+	pages[ch.Name] = ch.Data
+	return pages
+}
+
+// errEdited is the error for a value that an import would ignore.
+var errEdited = errors.New("it was changed, but raw has its stored form; remove it from raw to import the JSON, " +
+	"which lacks a part of the old value, such as hidden fields or the name of a time zone")
+
+// checkUnedited returns an error unless the pages of a field would be exported as text.
+func (f *ShownField) checkUnedited(text json.RawMessage, first uint64) error {
+	stored, err := f.exported()
+	if err == nil && (!isSameJSON(ifReadable(stored), text) || first != f.first()) {
+		return errEdited
+	}
+	return err
+}
+
+// isSameJSON reports whether two texts differ at most in spaces, escapes and the order of members. No text is null.
+func isSameJSON(a, b json.RawMessage) bool {
+	x, errX := parseAs[any](a)
+	y, errY := parseAs[any](b)
+	return bytes.Equal(a, b) || errX == nil && errY == nil && reflect.DeepEqual(x, y)
+}

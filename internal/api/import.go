@@ -1,0 +1,324 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"reflect"
+	"sync"
+	"time"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
+	"chainmail/internal/member"
+	"chainmail/internal/syncx"
+	"chainmail/internal/upgrade"
+	"chainmail/rpc"
+)
+
+// ImportOptions say what an import may do. The zero value replaces the keys that exist.
+type ImportOptions struct {
+	Keep   bool `json:"keep,omitempty"`    // a key that exists keeps its state
+	DryRun bool `json:"dry_run,omitempty"` // only check the rows
+}
+
+// ImportRequest is a batch of rows. Their keys are written in no particular order, and not atomically. If a
+// row cannot be converted, none is written.
+type ImportRequest struct {
+	Rows []ImportRow `json:"rows"`
+	ImportOptions
+}
+
+// Imported is the result of an ImportRequest.
+type Imported struct {
+	Kept    int `json:"kept,omitempty"`    // keys that existed
+	Expired int `json:"expired,omitempty"` // keys that were skipped, because their time has passed
+	Entries int `json:"entries,omitempty"` // that were appended to logs
+
+	// Only a dry run has these, in the order of the rows.
+	Invalid []InvalidRow `json:"invalid,omitempty"`
+	Unique  []UniqueRow  `json:"unique,omitempty"` // for the caller to compare with those of other rows
+}
+
+// InvalidRow says why a row cannot be imported.
+type InvalidRow struct {
+	Row   int    `json:"row"` // its index in the request
+	Error string `json:"error"`
+}
+
+// UniqueRow is a value that a row has in a unique index.
+type UniqueRow struct {
+	Row   int    `json:"row"`
+	Index string `json:"index"`
+	Value []byte `json:"value_base64"` // opaque
+}
+
+// importer serves one ImportRequest.
+type importer struct {
+	*actorHandlers
+	typ     string
+	t       *host.Type // nil for a built-in type
+	options RestoreOptions
+	now     due.Wall
+	call    calls.Call // has the request ID of the batch, so that a retry keeps what callers have written since
+	usesPut bool       // the cluster version does not allow protocol.ImportMethod yet
+
+	mu     sync.Mutex
+	result Imported
+}
+
+// convertedRow is a Row in its stored form. It has either pages, or a log and a batch.
+type convertedRow struct {
+	key   protocol.Key
+	pages map[string][]byte
+	log   *host.Log
+	batch logs.Batch
+}
+
+func (h *actorHandlers) importRows(ctx context.Context, r *http.Request, q ImportRequest) (Imported, error) {
+	if len(q.Rows) > maxBatchKeys {
+		return Imported{}, problem("bad-request", "the request has %d rows; send at most %d", len(q.Rows), maxBatchKeys)
+	}
+	if err := h.authorizeImport(r, q.Rows); err != nil {
+		return Imported{}, err
+	}
+	x, err := h.newImporter(ctx, r, q.ImportOptions)
+	if err != nil {
+		return Imported{}, err
+	}
+	if q.DryRun {
+		err = x.check(ctx, q.Rows)
+	} else {
+		err = x.write(ctx, q.Rows)
+	}
+	return x.result, err
+}
+
+// authorizeImport lets whoever may put the values of kv import them. No method sets another state freely.
+func (h *actorHandlers) authorizeImport(r *http.Request, rows []ImportRow) error {
+	if r.PathValue("type") != kinds.KV {
+		return h.auth.authorize(r, route{right: Operate})
+	}
+	for i := range rows { // Options.Allow may decide by the key
+		put := rpc.Message{Type: kinds.KV, Key: rows[i].Name().String(), Method: kinds.Put}
+		if err := h.auth.authorizeCall(r, put); err != nil {
+			return fmt.Errorf("key %q: %w", put.Key, err)
+		}
+	}
+	return nil
+}
+
+func (h *actorHandlers) newImporter(ctx context.Context, r *http.Request, o ImportOptions) (x *importer, err error) {
+	x = &importer{actorHandlers: h, typ: r.PathValue("type"), options: RestoreOptions{Overwrite: !o.Keep},
+		now: member.Of(h.node).Host.Now()}
+	x.t, err = h.portableType(r)
+	if err == nil {
+		err = readCallOptions(r, &x.call)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if x.t != nil && x.t.SchemaVersion > h.types.placement().Schemas[x.typ] { // the owners could not read the pages
+		p := problem("rejected", "member %s has type %s in schema version %d, which may not be written yet",
+			h.node.ID(), x.typ, x.t.SchemaVersion)
+		p.Hint = "end the rollout first, or ask a member with the earlier program; see: cluster status"
+		return nil, p
+	}
+	if x.typ == kinds.KV && !o.Keep {
+		x.usesPut = h.types.placement().Cluster() < upgrade.Imports
+		return x, nil
+	}
+	err = h.checkPageVersion(ctx, upgrade.Imports)
+	if p, ok := errors.AsType[*Problem](err); ok && p.Code == "cluster-version" {
+		p.Detail = fmt.Sprintf("this import needs cluster version %d", upgrade.Imports)
+	}
+	return x, err
+}
+
+// convert returns a row in its stored form, or what is wrong with it.
+func (x *importer) convert(row *ImportRow) (out convertedRow, err error) {
+	out.key = protocol.Key{Type: x.typ, Name: row.Name().String()}
+	isEntry := row.Entry != nil || row.Log != ""
+	switch {
+	case x.t == nil && isEntry:
+		err = fmt.Errorf("type %s has no log", x.typ)
+	case x.t == nil:
+		out.pages, err = builtinPages(x.typ, row)
+	case row.Value != nil:
+		err = errValueOutsideKV
+	case !isEntry:
+		out.pages, err = x.t.PagesOf(&row.Portable, x.now)
+	case row.Entry == nil || !reflect.ValueOf(row.Portable).IsZero():
+		err = errors.New("the row of an entry has key, log and entry, and nothing else")
+	default:
+		if out.log, err = x.t.PortableLog(row.Log); err == nil {
+			out.batch, err = out.log.BatchOf(row.Entry.String(), &row.Entry.PortableEntry, x.now)
+		}
+	}
+	return out, err
+}
+
+func (x *importer) isExpired(row *convertedRow) bool {
+	at := due.WallIn(row.pages[protocol.ExpiryPage])
+	return at != 0 && at <= x.now
+}
+
+// maxRowErrorRunes limits InvalidRow.Error, which may quote a value.
+const maxRowErrorRunes = 1000
+
+// check finds the rows that write would fail on, unless other callers change the cluster meanwhile.
+func (x *importer) check(ctx context.Context, rows []ImportRow) error {
+	actors := member.Of(x.node).Host
+	errs := make([]error, len(rows))
+	unique := make([][]host.UniqueValue, len(rows))
+	var claiming []int // the rows with unique values
+	for i := range rows {
+		row, err := x.convert(&rows[i])
+		if err == nil && row.pages != nil && !x.isExpired(&row) {
+			unique[i], err = actors.CheckImport(row.key, row.pages)
+		}
+		errs[i] = err
+		if err == nil && len(unique[i]) > 0 {
+			claiming = append(claiming, i)
+		}
+	}
+	err := x.writeBatch(ctx, len(claiming), func(ctx context.Context, n int) error {
+		i := claiming[n]
+		key := protocol.Key{Type: x.typ, Name: rows[i].Name().String()}
+		for _, v := range unique[i] {
+			switch isTaken, err := actors.IsTaken(ctx, key, v, x.options); {
+			case err != nil:
+				return findHints.apply(problem("unavailable", "cannot check the unique values: %v", err))
+			case isTaken:
+				errs[i] = fmt.Errorf("another key of the cluster has its value of the unique index %s", v.Index)
+			}
+		}
+		return nil
+	})
+	for i := range rows {
+		if errs[i] != nil {
+			x.result.Invalid = append(x.result.Invalid, InvalidRow{i, fmt.Sprintf("%.*v", maxRowErrorRunes, errs[i])})
+			continue
+		}
+		for _, v := range unique[i] {
+			x.result.Unique = append(x.result.Unique, UniqueRow{i, v.Index, []byte(v.Value)})
+		}
+	}
+	return err
+}
+
+// write stores the rows. Those of one key that follow each other are stored in their order.
+func (x *importer) write(ctx context.Context, rows []ImportRow) error {
+	converted := make([]convertedRow, len(rows))
+	for i := range rows {
+		var err error
+		if converted[i], err = x.convert(&rows[i]); err != nil {
+			return problem("bad-request", "row %d, key %.100q: %.*v", i, converted[i].key.Name, maxRowErrorRunes, err)
+		}
+	}
+	keys := splitRuns(converted, func(a, b *convertedRow) bool { return a.key == b.key })
+	isSameLog := func(a, b *convertedRow) bool { return a.log != nil && b.log != nil && a.log.Is(b.log) }
+	err := x.writeBatch(ctx, len(keys), func(ctx context.Context, i int) error {
+		for _, run := range splitRuns(keys[i], isSameLog) {
+			if err := waitOutRefusals(ctx, func() error { return x.writeRun(ctx, run) }); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return partialBatchError(err)
+	}
+	return nil
+}
+
+// splitRuns splits all between the neighbours that do not belong together.
+func splitRuns[T any](all []T, belongTogether func(a, b *T) bool) (runs [][]T) {
+	for start, end := 0, 1; end <= len(all); end++ {
+		if end == len(all) || !belongTogether(&all[end-1], &all[end]) {
+			runs = append(runs, all[start:end])
+			start = end
+		}
+	}
+	return runs
+}
+
+var refusalBackoff = syncx.Backoff{First: retryDelay, Max: maxBulkDelay}
+
+// waitOutRefusals calls f again while its call has not run, until ctx ends. If the client repeated the batch
+// instead, the keys could soon no longer tell that from a first attempt; see protocol.MaxRetryAge.
+func waitOutRefusals(ctx context.Context, f func() error) error {
+	for try := 0; ; try++ {
+		err := f()
+		isRefused := errors.Is(err, rpc.ErrOverloaded) || errors.Is(err, rpc.ErrUnavailable)
+		if !isRefused || !syncx.Sleep(ctx, refusalBackoff.Delay(try)) {
+			return err
+		}
+	}
+}
+
+// writeRun stores one state, or entries of one log.
+func (x *importer) writeRun(ctx context.Context, run []convertedRow) error {
+	row := &run[0]
+	switch {
+	case row.log != nil:
+		batches := mapSlice(run, func(r convertedRow) logs.Batch { return r.batch })
+		appended, err := row.log.Import(ctx, calls.Of(x.node), row.key.Name, batches)
+		x.count(&x.result.Entries, appended)
+		return err
+	case x.isExpired(row):
+		x.count(&x.result.Expired, 1)
+		return nil
+	}
+	answer, err := calls.Of(x.node).Do(ctx, x.callFor(row))
+	if err == nil && host.IsKept(answer.Body) {
+		x.count(&x.result.Kept, 1)
+	}
+	return err
+}
+
+func (x *importer) callFor(row *convertedRow) calls.Call {
+	c := x.call
+	c.Key = row.key
+	if !x.usesPut {
+		return host.ImportCall(c, row.pages, x.options)
+	}
+	c.Method = kinds.Put
+	c.Idempotent = true
+	c.Body, _ = kinds.ValueIn(row.pages) // builtinPages has stored it
+	if at := due.WallIn(row.pages[protocol.ExpiryPage]); at != 0 {
+		c.TTL = time.Duration(at - x.now)
+	}
+	return c
+}
+
+func (x *importer) count(n *int, added int) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	*n += added
+}
+
+// Import sends a batch of rows, each of which is the JSON of an ImportRow. A retry writes no key twice, and fails once
+// the keys can no longer recognize it; see Problem.Expired. With o.Keep, it need not be recognized.
+func (c *Client) Import(ctx context.Context, typ string, rows []json.RawMessage, o ImportOptions) (out Imported, _ error) {
+	in := struct {
+		Rows []json.RawMessage `json:"rows"`
+		ImportOptions
+	}{rows, o}
+	to := importRows.At(typ)
+	if o.DryRun {
+		to = to.Idempotent()
+	}
+	for {
+		err := to.callInto(ctx, c, in, &out)
+		if p, ok := errors.AsType[*Problem](err); !ok || !p.Expired || !o.Keep {
+			return out, err
+		}
+	}
+}

@@ -1,0 +1,69 @@
+package rows
+
+import (
+	"bufio"
+	"encoding/json"
+	"io"
+	"time"
+
+	"chainmail/internal/actors/schema"
+	"chainmail/internal/api"
+)
+
+// Writer writes the rows of an export to a file. The caller must call Flush at the end.
+type Writer interface {
+	Write(*api.Row) error
+	Flush() error
+}
+
+// ToLines returns the Writer of the files that FromLines reads.
+func ToLines(w io.Writer) Writer { return linesWriter{bufio.NewWriter(w)} }
+
+type linesWriter struct{ out *bufio.Writer }
+
+func (w linesWriter) Write(row *api.Row) error { return json.NewEncoder(w.out).Encode(row) }
+
+func (w linesWriter) Flush() error { return w.out.Flush() }
+
+// ToExport returns the Writer of the files that FromExport reads. The rows must be of the type kv.
+func ToExport(w io.Writer) Writer { return valuesWriter{linesWriter{bufio.NewWriter(w)}} }
+
+type valuesWriter struct{ linesWriter }
+
+func (w valuesWriter) Write(row *api.Row) error {
+	line := exported{Name: row.Name(), Expires: row.Expires}
+	if err := json.Unmarshal(row.State, &line.Content); err != nil {
+		return err
+	}
+	return json.NewEncoder(w.out).Encode(line)
+}
+
+// ToTable returns the Writer of the files that FromTable reads. state has the columns of the rows' states.
+func ToTable(w io.Writer, state []schema.Column) Writer {
+	return statesWriter{NewTableWriter(w, LayoutOf(state))}
+}
+
+type statesWriter struct{ *TableWriter }
+
+func (w statesWriter) Write(row *api.Row) error {
+	t := tableRow{Key: row.Key, Expires: row.Expires, Schema: row.Schema, State: row.State, More: *row}
+	t.More.Key = ""
+	t.More.Expires = time.Time{}
+	t.More.Schema = nil
+	t.More.State = nil
+	if w.write(&t) == nil {
+		return nil
+	}
+	// A value does not fit its cell, or the member has another program than the one that has named the columns.
+	t.More.State = t.State
+	t.State = nil
+	return w.write(&t)
+}
+
+func (w statesWriter) write(t *tableRow) error {
+	object, err := json.Marshal(t)
+	if err != nil {
+		return err
+	}
+	return w.TableWriter.Write(object)
+}

@@ -1,0 +1,145 @@
+package rows
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/schema"
+	"chainmail/internal/api"
+	"chainmail/internal/textio"
+)
+
+// This file reads the files of `actors import`. Each row has the JSON of an api.Row. That of a log's entry has no
+// Key, because it may share that with other rows.
+
+// FromLines returns the rows of a JSON Lines file. name is the file name for error messages.
+func FromLines(r io.Reader, name string) iter.Seq2[Row, error] {
+	in := NewJSONLines(r, name)
+	return fromRows(name, func(row *api.Row) (int, error) { return in.Next(row) })
+}
+
+// tableRow is an api.Row as a table has it. What most rows lack shares one column.
+type tableRow struct {
+	Key     string          `json:"key"`
+	Expires time.Time       `json:"expires,omitzero"`
+	Schema  *int            `json:"schema,omitempty"`
+	State   json.RawMessage `json:"state,omitempty"`
+	More    api.Row         `json:"more,omitzero"`
+}
+
+// LayoutOf returns the layout of a table whose states have the given columns.
+func LayoutOf(state []schema.Column) Layout {
+	return Layout{Extra: []schema.Column{{Name: "schema", Kind: schema.Integer}, {Name: "more", Kind: schema.JSON}}, State: state}
+}
+
+// FromTable returns the rows of a CSV file that has the layout of LayoutOf.
+func FromTable(in *Table, name string) iter.Seq2[Row, error] {
+	return fromRows(name, func(row *api.Row) (int, error) {
+		var t tableRow
+		line, err := in.Next(&t)
+		if err != nil {
+			return line, err
+		}
+		*row = t.More
+		needsNoCells := row.State != nil || row.Entry != nil
+		switch {
+		case row.Key != "" || !row.Expires.IsZero() || row.Schema != nil || needsNoCells && !isBlank(t.State):
+			return line, textio.Errorf(name, line, "the column _more contradicts the other columns")
+		case needsNoCells:
+		case t.State == nil:
+			row.State = json.RawMessage("{}")
+		default:
+			row.State = t.State
+		}
+		row.Key = t.Key
+		row.Expires = t.Expires
+		row.Schema = t.Schema
+		return line, nil
+	})
+}
+
+// isBlank reports whether all cells of a state are empty.
+func isBlank(state json.RawMessage) bool {
+	var fields map[string]any
+	return state == nil || json.Unmarshal(state, &fields) == nil &&
+		!slices.ContainsFunc(slices.Collect(maps.Values(fields)), func(v any) bool { return v != nil })
+}
+
+// fromRows calls next until it returns io.EOF, and checks what needs no member.
+func fromRows(name string, next func(*api.Row) (line int, err error)) iter.Seq2[Row, error] {
+	return func(yield func(Row, error) bool) {
+		var last awaitedEntries
+		var row api.Row
+		read := func() (Row, error) {
+			row = api.Row{}
+			line, err := next(&row)
+			if errors.Is(err, io.EOF) || err == nil && row.Entry == nil {
+				if err := last.checkEnded(); err != nil {
+					return Row{}, textio.Errorf(name, last.line, "%w", err)
+				}
+			}
+			if err != nil {
+				return Row{}, err
+			}
+			if err := last.advance(line, &row); err != nil {
+				return Row{}, textio.Errorf(name, line, "%w", err)
+			}
+			object, err := json.Marshal(&row)
+			return Row{line, row.Name().String(), object}, err
+		}
+		for r, err := range Checked(name, MaxRecordBytes, read) {
+			if row.Entry != nil {
+				r.Key = ""
+			}
+			if !yield(r, err) {
+				return
+			}
+		}
+	}
+}
+
+// awaitedEntries has the entries that the last state has announced, and that have not followed yet.
+type awaitedEntries struct {
+	line int
+	key  string
+	logs map[string]host.LogSummary
+}
+
+func (a *awaitedEntries) advance(line int, row *api.Row) error {
+	key := row.Name().String()
+	if row.Entry == nil {
+		if row.State == nil {
+			return errors.New(`the line has neither "state" nor "entry"; the fields of a key belong into "state"`)
+		}
+		*a = awaitedEntries{line, key, maps.Clone(row.Logs)}
+		return nil
+	}
+	left := a.logs[row.Log]
+	switch {
+	case key != a.key || left.First >= left.Next:
+		return fmt.Errorf("entry %d of log %.100q is not announced; an entry follows the state of its key, "+
+			`whose "logs" must include its offset`, row.Entry.Offset, row.Log)
+	case row.Entry.Offset != left.First:
+		return fmt.Errorf("the entry has offset %d, but %d comes next in log %.100q", row.Entry.Offset, left.First, row.Log)
+	}
+	left.First++
+	a.logs[row.Log] = left
+	return nil
+}
+
+func (a *awaitedEntries) checkEnded() error {
+	for _, name := range slices.Sorted(maps.Keys(a.logs)) {
+		if left := a.logs[name]; left.First < left.Next {
+			return fmt.Errorf("the entries %d to %d of log %.100q do not follow, so the file may be cut off",
+				left.First, left.Next-1, name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,140 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"iter"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/internal/actors/kinds"
+	"chainmail/internal/api"
+	"chainmail/internal/plural"
+	"chainmail/internal/rows"
+)
+
+func actorsExportCmd(c *cli) *cobra.Command {
+	cmd := newCommand("export TYPE", cobra.ExactArgs(1), "Write all states of a type, with their logs, as JSON Lines or CSV")
+	cmd.ValidArgsFunction = c.complete(typeArg)
+	isCSV := cmd.Flags().Bool("csv", false, "write CSV; implied by an output file whose name ends with .csv")
+	x := c.addExportFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return x.run(cmd, args[0], func(ctx context.Context, cl *api.Client, to io.Writer) (rows.Writer, error) {
+			if !*isCSV && !hasCSVName(x.file) {
+				return rows.ToLines(to), nil
+			}
+			columns, err := api.ListColumns.At(args[0]).Call(ctx, cl, nil)
+			return rows.ToTable(to, columns), err
+		})
+	}
+	return cmd
+}
+
+func kvExportCmd(c *cli) *cobra.Command {
+	cmd := newCommand("export", cobra.NoArgs, "Write all keys and values, one JSON object for each line")
+	x := c.addExportFlags(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		return x.run(cmd, kinds.KV, func(_ context.Context, _ *api.Client, to io.Writer) (rows.Writer, error) {
+			return rows.ToExport(to), nil
+		})
+	}
+	return cmd
+}
+
+// export has the flags of a command that exports a type.
+type export struct {
+	*cli
+	prefix, file string
+}
+
+func (c *cli) addExportFlags(cmd *cobra.Command) *export {
+	x := &export{cli: c}
+	cmd.Flags().StringVar(&x.prefix, "prefix", "", "only keys with this prefix")
+	cmd.Flags().StringVar(&x.file, "output", stdio, "output file; -: standard output")
+	c.addTimeoutFlag(cmd, bulkTimeout)
+	return x
+}
+
+// run exports a type with the writer that open returns.
+func (x *export) run(cmd *cobra.Command, typ string, open func(context.Context, *api.Client, io.Writer) (rows.Writer, error)) error {
+	if x.file != stdio {
+		ctx, done := interruptible(cmd.Context()) // so that the unfinished file is removed
+		defer done()
+		cmd.SetContext(ctx)
+	}
+	return x.writeOutput(x.file, func(to io.Writer) error {
+		return x.walk(cmd, func(ctx context.Context, cl *api.Client) error {
+			out, err := open(ctx, cl, to)
+			if err != nil {
+				return err
+			}
+			return x.copyRows(ctx, cl, typ, out)
+		})
+	})
+}
+
+// rows is like api.Client.Export. During an upgrade, the member may know only the listing, which suffices for kv.
+func (x *export) rows(ctx context.Context, cl *api.Client, typ string) iter.Seq2[api.Row, error] {
+	return func(yield func(api.Row, error) bool) {
+		isFirst := true
+		for row, err := range cl.Export(ctx, typ, x.prefix) {
+			if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == "unknown-path" && isFirst && typ == kinds.KV {
+				x.say("the member has an older version, so the export lacks the times of expiry")
+				x.listValues(ctx, cl, yield)
+				return
+			}
+			if !yield(row, err) {
+				return
+			}
+			isFirst = false
+		}
+	}
+}
+
+func (x *export) listValues(ctx context.Context, cl *api.Client, yield func(api.Row, error) bool) {
+	err := cl.Each(ctx, kinds.KV, x.prefix, func(it api.Item) error {
+		row := api.Row{Key: it.Key, RawKey: it.Raw}
+		row.State = it.Value
+		if !yield(row, nil) {
+			return errLimitReached
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, errLimitReached) {
+		yield(api.Row{}, err)
+	}
+}
+
+func (x *export) copyRows(ctx context.Context, cl *api.Client, typ string, out rows.Writer) error {
+	keys, entries := 0, 0
+	for row, err := range x.rows(ctx, cl, typ) {
+		if err == nil {
+			err = out.Write(&row)
+		}
+		// On a terminal, a full buffer would split characters, whose parts are then escaped. After an error, it
+		// would leave half a line.
+		if err != nil && keys > 0 || x.isTerminal && x.file == stdio {
+			err = cmp.Or(err, out.Flush())
+		}
+		if err != nil {
+			return err
+		}
+		if row.Entry == nil {
+			keys++
+		} else {
+			entries++
+		}
+		x.progress("%d rows so far", keys+entries)
+	}
+	if err := out.Flush(); err != nil {
+		return err
+	}
+	total := plural.Of(keys, "key", "keys")
+	if entries > 0 {
+		total += " and " + plural.Of(entries, "entry of a log", "entries of logs")
+	}
+	x.say("%s", total)
+	return nil
+}
