@@ -199,7 +199,8 @@ func TestChain(t *testing.T) {
 			returned := m.save(fmt.Sprint(n), base)
 			m.check()
 			base = m.index()
-			if base.hasIndex() && !(slices.Equal(base.digests, returned.digests) && slices.Equal(base.fingerprints, returned.fingerprints)) {
+			isSame := slices.Equal(base.digests, returned.digests) && slices.Equal(base.fingerprints, returned.fingerprints)
+			if base.hasIndex() && !isSame {
 				t.Fatalf("file %d: got the index %v from the chain, want that of Save, %v", n, base, returned)
 			}
 		}
