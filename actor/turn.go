@@ -70,6 +70,17 @@ func (t *Turn) FreeBytes() int { return t.t.FreeBytes() }
 // sent are still delivered. In a query, Delete makes the query fail.
 func (t *Turn) Delete() { t.t.Delete() }
 
+// Erase is like Delete, and also erases what a delete leaves behind: the answers of earlier calls, the key's
+// dead letters, and the states in its events in change feeds. It ends the activation. Some of that work follows
+// the commit, and completes through all failures. It spares what later handlers write.
+//
+// The answer of the running handler is kept, so put no personal data into it. The messages that the key has
+// sent to other keys are still delivered. For those of earlier handlers, replies and failures are dropped.
+// docs/operate/erase.md lists what remains.
+//
+// Before cluster version 4, Erase makes the handler fail with rpc.ErrUnavailable. It also makes a query fail.
+func (t *Turn) Erase() { t.t.Erase() }
+
 // Stop ends the activation after the handler has succeeded and its changes are committed. The next
 // message starts a new activation. Until then, Options.Run does not run again. In a query, Stop
 // makes the query fail.

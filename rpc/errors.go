@@ -43,7 +43,8 @@ const (
 )
 
 // ErrKeyReused means that the message was not run, because its idempotency key was already used for
-// another method or body. The error also matches ErrRejected.
+// another method or body, or for a call whose answer was erased with its key. The error also
+// matches ErrRejected.
 var ErrKeyReused = errors.New("idempotency key was used for another request")
 
 type classInfo struct {

@@ -23,7 +23,7 @@ import (
 func actorsCmd(c *cli) *cobra.Command {
 	return newGroup("actors", "Look at actors, ask them and delete them", actorsListCmd(c), actorsGetCmd(c), actorsLogCmd(c),
 		actorsShowCmd(c), addCallFlags(actorsAskCmd(c), false), actorsDeleteCmd(c), actorsSchemaCmd(c),
-		actorsExportCmd(c), actorsImportCmd(c))
+		actorsEraseCmd(c), actorsExportCmd(c), actorsImportCmd(c))
 }
 
 func actorsListCmd(c *cli) *cobra.Command {

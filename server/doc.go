@@ -42,6 +42,7 @@
 //	loss.go, recover.go                     operator
 //	status.go, ring.go, ui.go               status, health, limits, events, ring and ui
 //	actors.go, state.go, types.go           actors, kv and counter; states; schemas
+//	erase.go                                actors erase
 //	export.go, import.go                    the export and import of actors and kv
 //	watch.go, log.go, index.go              watch, actors log and index
 //	messages.go, workflow.go, topic.go      messages, workflow and topic

@@ -59,6 +59,8 @@ var examples = []example{
 	{"actors log room lobby --last 10 --follow", "Print the last ten entries of a log, and then each new one"},
 	{"actors log room lobby --format ndjson", "Export a log, with the cursor of each entry"},
 	{"actors delete customer c3", "Delete a key, after a question"},
+	{"actors erase customer c3", "Erase a key's data, and wait until that is complete"},
+	{"actors erase customer c3 --status", "See whether an erasure is still pending"},
 	{"actors export customer --output customers.jsonl", "Write all states of a type to a file"},
 	{"actors export customer --csv --prefix eu/", "Print some of them as a table"},
 	{"actors import customer customers.jsonl --overwrite", "Load an export, and replace the keys that exist"},

@@ -14,7 +14,7 @@ import (
 type Change[T any] struct {
 	Stamp   string `json:"stamp"` // of the write, formatted as in rpc.Result
 	Deleted bool   `json:"deleted,omitempty"`
-	// Omitted reports that the state had more than 1 MiB. Read it from its key.
+	// Omitted reports that the state had more than 1 MiB, so read it from its key, or that the key was erased since.
 	Omitted bool `json:"omitted,omitempty"`
 	State   T    `json:"state"` // after the change; the zero value if Deleted or Omitted is true
 }
@@ -58,7 +58,8 @@ func newFeed[T any](name, source string, o Options, read func(pages map[string][
 	t := newTopic(name, o, converted(decodeRecords[rawChange], func(raw rawChange) (Change[T], error) { return readChange(raw, read) }))
 	d := t.d
 	d.typ.Topic = untyped{d, boxed(decodeRecords[rawChange]), nil}
-	d.typ.Feed = &host.Feed{Source: source, Message: d.changeMessage}
+	d.typ.Feed = &host.Feed{Source: source, Message: d.changeMessage, Partition: d.partitionKey}
+	d.defineErasure()
 	d.internal(changeMethod, func(p *partition, body []byte) error { return p.append(body, 1) })
 	return t
 }
@@ -83,5 +84,9 @@ func (d *definition) changeMessage(key, stamp string, pages map[string][]byte) m
 		c.State = nil
 	}
 	body, _ := actor.CBOR.Marshal([]Record[rawChange]{{key, c}}) // cannot fail
-	return messages.Message{To: protocol.Key{Type: d.typ.Name, Name: strconv.Itoa(d.partitionOf(key))}, Method: changeMethod, Body: body}
+	return messages.Message{To: d.partitionKey(key), Method: changeMethod, Body: body}
+}
+
+func (d *definition) partitionKey(key string) protocol.Key {
+	return protocol.Key{Type: d.typ.Name, Name: strconv.Itoa(d.partitionOf(key))}
 }

@@ -15,6 +15,7 @@ func TestStoredAndSentFieldsAreListed(t *testing.T) {
 		"batch":        reflect.TypeFor[batch](),
 		"subscription": reflect.TypeFor[subscription](),
 		"change":       reflect.TypeFor[Record[rawChange]](),
+		"erasures":     reflect.TypeFor[erasures](),
 		"read":         reflect.TypeFor[readRequest](),
 		"chunk":        reflect.TypeFor[chunk](),
 		"subscribe":    reflect.TypeFor[subscribeRequest](),

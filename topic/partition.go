@@ -25,6 +25,7 @@ type state struct {
 	Segments    actor.List[logs.Segment]        `page:"Segments"`
 	Tail        actor.List[logs.Batch]          `json:"-" page:"Tail"` // the events after those of the segments
 	Subscribers actor.Map[string, subscription] `page:"Subscribers"`
+	Erasures    actor.Map[string, uint64]       `json:"-" page:"Erasures"` // the erasures that segments may lack
 
 	Batches []byte `json:"-" page:"Batches"` // an encoded []batch
 }
@@ -37,6 +38,8 @@ type head struct {
 	SealedAt int64 `json:"SealedAt"` // when the store in flight was sent, in Unix nanoseconds
 	TailTime int64 `json:"TailTime"` // of the first batch in the tail
 	RemindAt int64 `json:"RemindAt"` // 0 if there is no reminder
+	// Redactions changes whenever events of a feed are erased, so that readers drop those that they have cached.
+	Redactions uint64 `json:"Redactions,omitempty"`
 }
 
 const (
@@ -280,6 +283,8 @@ type chunk struct {
 	Batches []batch `json:"batches"`
 	Segment string  `json:"segment"` // the key to ask instead
 	End     uint64  `json:"end"`     // the offset that follows that segment
+
+	Redactions uint64 `json:"redactions,omitempty"` // of the partition; a segment sends none
 }
 
 // A batch has the events that were published to a partition together. Its Records are an encoded []Record[T], as
@@ -302,6 +307,7 @@ func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte,
 	p, err := d.partition(ctx, s.(*state))
 	if err == nil {
 		c, err = p.read(q)
+		c.Redactions = p.Head.Redactions
 	} else {
 		c, err = readSegment(s.(*state), q)
 	}

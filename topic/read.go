@@ -117,7 +117,7 @@ func (d *definition) checkOffsets(method string, at Offsets) error {
 
 // fetch reads the events at an offset of a partition, and follows a redirect to the segment that
 // holds them. The function send makes each call.
-func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) ([]byte, error)) ([]logs.Batch, error) {
+func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) ([]byte, error)) (out logs.Chunk, _ error) {
 	for key := strconv.Itoa(partition); ; {
 		var c chunk
 		body, _ := d.typ.Encode(&q) // cannot fail
@@ -127,8 +127,10 @@ func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) (
 		}
 		key = c.Segment
 		q.End = c.End
+		out.Redactions = max(out.Redactions, c.Redactions)
 		if key == "" || err != nil {
-			return convertBatches[logs.Batch](c.Batches), err
+			out.Batches = convertBatches[logs.Batch](c.Batches)
+			return out, err
 		}
 	}
 }
@@ -140,8 +142,7 @@ type source struct {
 }
 
 func (s source) Fetch(q logs.Request, send func(calls.Call) ([]byte, error)) (logs.Chunk, error) {
-	batches, err := s.d.fetch(s.partition, readRequest{Offset: q.Offset, Waits: q.Waits}, send)
-	return logs.Chunk{Batches: batches}, err
+	return s.d.fetch(s.partition, readRequest{Offset: q.Offset, Waits: q.Waits}, send)
 }
 
 // events decodes batches, and yields their events with offsets in the range [from, to).
@@ -310,7 +311,7 @@ func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[
 // batchesBefore fetches the events that precede an offset, for a backward read. It returns no
 // batches if the partition retains no older event.
 func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint64) ([]logs.Batch, error) {
-	batches, err := r.fetch(partition, readRequest{Offset: offset - 1, Backward: true}, func(c calls.Call) ([]byte, error) {
+	found, err := r.fetch(partition, readRequest{Offset: offset - 1, Backward: true}, func(c calls.Call) ([]byte, error) {
 		return calls.Poll(ctx, calls.Of(r.asker), c)
 	})
 	if errors.Is(err, rpc.ErrCompacted) { // the regular end, unless a segment was lost
@@ -318,5 +319,5 @@ func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint
 			return nil, err
 		}
 	}
-	return batches, err
+	return found.Batches, err
 }

@@ -91,7 +91,7 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 	if !in.Whole() {
 		return nil, protocol.Errorf(protocol.AppInvalid, "the notification of topic %s cannot be decoded", t.Name())
 	}
-	batches, err := t.d.fetch(partition, readRequest{Offset: next}, func(c calls.Call) ([]byte, error) {
+	found, err := t.d.fetch(partition, readRequest{Offset: next}, func(c calls.Call) ([]byte, error) {
 		// The internal method bypasses the interceptors, which could refuse this read.
 		c.Method, c.Shown = ownReadMethod, c.Method
 		r, err := calls.Of(turn.Node()).Do(ctx, c)
@@ -100,9 +100,9 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 	if err != nil {
 		return nil, err
 	}
-	droppedAt, dropped := t.d.firstDropped(turn, batches, next)
+	droppedAt, dropped := t.d.firstDropped(turn, found.Batches, next)
 	var began time.Time
-	for e, err := range (reader[T]{definition: t.d, decode: t.decode}).events(partition, batches, next, next+count) {
+	for e, err := range (reader[T]{definition: t.d, decode: t.decode}).events(partition, found.Batches, next, next+count) {
 		if began.IsZero() { // decoding a large batch must not use up the time
 			began = time.Now()
 		}

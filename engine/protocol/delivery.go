@@ -14,6 +14,10 @@ const (
 	DeadLetterPrefix = MessagePrefix + "dead/"
 )
 
+// ErasurePage holds what the erasure of a key has yet to do; see package host. With its prefix, it outlives
+// the state, and the key is sent ResumeMethod.
+const ErasurePage = PendingPrefix + "erasure"
+
 // OutcomePrefix begins the names of the pages that hold the outcomes of calls with an idempotency key;
 // see package dedup. The core treats them like the pages of durable messages.
 const OutcomePrefix = "@outcome/"

@@ -32,6 +32,10 @@ const (
 	DeleteMethod = "@delete"
 	// ImportMethod gives a key the state from a row of a file. All actor types have this method.
 	ImportMethod = "@import"
+	// EraseMethod erases a key for an operator. All actor types have this method.
+	EraseMethod = "@erase"
+	// ErasureMethod reads or advances the work in a key's ErasurePage.
+	ErasureMethod = "@erasure"
 )
 
 // Names of the internal methods that deliver durable messages.
@@ -52,9 +56,10 @@ const (
 const (
 	// MoveOutcomesMethod makes an actor drop the outcomes that records have, and return further ones.
 	MoveOutcomesMethod = "@outcome.move"
-	// WriteOutcomeMethod and ReadOutcomeMethod are sent to a record.
+	// WriteOutcomeMethod, ReadOutcomeMethod and EraseOutcomeMethod are sent to a record.
 	WriteOutcomeMethod = "@outcome.write"
 	ReadOutcomeMethod  = "@outcome.read"
+	EraseOutcomeMethod = "@outcome.erase"
 )
 
 // Names of the internal methods of scans, which are calls about many keys of a type.
@@ -75,6 +80,7 @@ type Method struct {
 	IsOpenToClients bool   // clients may send it although it is internal
 	PublicName      string // its name for permissions and interceptors; "": the name itself
 	IsForRecords    bool   // it may be addressed to records
+	IsForAbandoned  bool   // it may be addressed to the keys of a type that no member has any more
 
 	// Which limits apply to it.
 
@@ -120,7 +126,9 @@ var internalMethods = map[string]Method{
 	DueMethod:     {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredWork: true},
 	StampMethod:   {},
 	RestoreMethod: {IsForRecords: true, HasCommittedBody: true, CarriesWholeKey: true},
-	DeleteMethod:  {BypassesActor: true, FreesMemory: true},
+	DeleteMethod:  {BypassesActor: true, FreesMemory: true, IsForAbandoned: true},
+	EraseMethod:   {BypassesActor: true, FreesMemory: true, IsForAbandoned: true},
+	ErasureMethod: {BypassesActor: true, IsForAbandoned: true},
 	ImportMethod:  {HasCommittedBody: true, CarriesWholeKey: true},
 	WatchMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
 		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
@@ -138,6 +146,7 @@ var internalMethods = map[string]Method{
 	MoveOutcomesMethod: {BypassesActor: true, IsUncounted: true, DelaysEviction: true, Admission: AdmitAlways},
 	WriteOutcomeMethod: {BypassesActor: true, IsForRecords: true, HasCommittedBody: true, CarriesWholeKey: true},
 	ReadOutcomeMethod:  {BypassesActor: true, IsForRecords: true},
+	EraseOutcomeMethod: {BypassesActor: true, IsForRecords: true},
 
 	ListMethod:    {IsOpenToClients: true, PublicName: "watch", IsScan: true},
 	ChangesMethod: {IsOpenToClients: true, PublicName: "watch", IsScan: true, IsWatch: true},

@@ -329,7 +329,7 @@ func TestOperationsNeedTheRightOperate(t *testing.T) {
 		defer s.Close()
 		for _, route := range []string{"POST /v1/snapshot:read",
 			"POST /v1/snapshot", "POST /v1/upgrade:finalize", "POST /v1/operator/losses",
-			"POST /v1/changes", "POST /v1/messages:retry", "POST /v1/messages:discard"} {
+			"POST /v1/changes", "POST /v1/messages:retry", "POST /v1/messages:discard", "POST /v1/erasures/kv/k"} {
 			for _, token := range []string{"user", "operator"} {
 				verb, path, _ := strings.Cut(route, " ")
 				r, w := httptest.NewRequest(verb, "http://localhost"+path, nil), httptest.NewRecorder()

@@ -294,6 +294,18 @@ var (
 		query:   timeoutOnly,
 		retry:   retryWithKey,
 	})
+	Erase = jsonRoute((*actorHandlers).erase, route{
+		pattern: "POST /v1/erasures/{type}/{key...}", name: "eraseKey", right: Operate, tag: keysTag,
+		summary: "Delete a key, and begin to erase its data from outcomes, dead letters and change feeds",
+		query:   timeoutOnly,
+		retry:   retryWithKey,
+		status:  http.StatusAccepted,
+	})
+	GetErasure = jsonRoute((*actorHandlers).getErasure, route{
+		pattern: "GET /v1/erasures/{type}/{key...}", name: "getErasure", right: Read, tag: keysTag,
+		summary: "Whether an erasure of a key is still pending",
+		query:   timeoutOnly,
+	})
 	Explain = jsonRoute((*actorHandlers).explain, route{
 		pattern: "GET /v1/copies/{type}/{key...}", name: "explainKey", right: Read, tag: keysTag,
 		summary: "The copies of a key, and what it waits for",

@@ -153,26 +153,30 @@ func makeStateField(f *host.ShownField, after string, limit int) StateField {
 	return out
 }
 
-// deleteState deletes a key for an operator, and logs who has asked for that.
-func (h *actorHandlers) deleteState(ctx context.Context, r *http.Request, _ NoBody) (_ struct{}, err error) {
-	c := calls.Call{Request: protocol.Request{Method: protocol.DeleteMethod}, Shown: "delete", Idempotent: true}
+func (h *actorHandlers) deleteState(ctx context.Context, r *http.Request, _ NoBody) (struct{}, error) {
+	return struct{}{}, h.removeKey(ctx, r, protocol.DeleteMethod, "delete")
+}
+
+// removeKey deletes or erases a key for an operator, as verb says, and logs who has asked for that.
+func (h *actorHandlers) removeKey(ctx context.Context, r *http.Request, method, verb string) (err error) {
+	c := calls.Call{Request: protocol.Request{Method: method}, Shown: verb, Idempotent: true}
 	c.Key, err = h.keyInPath(r)
 	if err == nil {
 		err = readCallOptions(r, &c)
 	}
 	if err != nil {
-		return struct{}{}, err
+		return err
 	}
 	// The request is logged first, so that no crash and no lost answer leaves a delete without a trace.
 	self, caller := member.Of(h.node), h.auth.describeCaller(r)
-	self.Logger.Warn("operator asks to delete a key", "key", c.Key.Hashed(), "peer", caller)
+	self.Logger.Warn("operator asks to "+verb+" a key", "key", c.Key.Hashed(), "peer", caller)
 	switch _, err = calls.Of(h.node).Do(ctx, c); {
 	case err == nil:
-		self.Reporter.Happened("an operator has deleted the key " + c.Key.Hashed())
+		self.Reporter.Happened("an operator has " + verb + "d the key " + c.Key.Hashed())
 	case errors.Is(err, rpc.ErrUnknownOutcome):
-		self.Reporter.Happened("an operator may have deleted the key " + c.Key.Hashed() + "; the outcome is unknown")
+		self.Reporter.Happened("an operator may have " + verb + "d the key " + c.Key.Hashed() + "; the outcome is unknown")
 	default:
-		self.Logger.Warn("delete has failed", "key", c.Key.Hashed(), "error", problemOf(err).Code)
+		self.Logger.Warn(verb+" has failed", "key", c.Key.Hashed(), "error", problemOf(err).Code)
 	}
-	return struct{}{}, err
+	return err
 }

@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"fmt"
+	"iter"
 	"time"
 
 	"chainmail/engine"
@@ -10,6 +11,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/peer"
+	"chainmail/internal/raw"
 	"chainmail/internal/scan"
 	"chainmail/rpc"
 )
@@ -70,6 +72,11 @@ func (r router) refuseIfLost(result *protocol.Result) bool {
 		*result = protocol.Result{Code: protocol.CodeUnavailable, Text: err.Error()}
 	}
 	return err != nil
+}
+
+// Records is Scanner.Records. It implements host.Member.
+func (e *env) Records(ctx context.Context, actor protocol.Key) iter.Seq2[[]raw.SavedKey, error] {
+	return e.Scanner.Records(ctx, actor)
 }
 
 // scan serves a call that lists or watches many keys of a type. It runs the application's

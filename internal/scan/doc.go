@@ -9,6 +9,7 @@
 //	snapshot.go, buckets.go  backups, which compare sums and read each copy from one replica
 //	answers.go               what the answers of members have in common
 //	messages.go              undelivered messages and dead letters
+//	records.go               the records with the outcomes of one actor
 //
 // A result is complete, or the call fails. A Scanner is safe for concurrent use.
 package scan

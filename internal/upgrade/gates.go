@@ -72,3 +72,6 @@ const RestorePauses = 4
 // Imports is the cluster version from which a key gets a whole state from an import, and a log may await
 // imported entries. An older member would refuse that method, and would append to such a log.
 const Imports = 4
+
+// Erasure is the cluster version from which a key may be erased. An older member would not complete that.
+const Erasure = 4

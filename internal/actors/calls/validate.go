@@ -112,7 +112,7 @@ func (x *Caller) validateType(c *Call) error {
 	switch {
 	case x.Known(typ), protocol.IsRecordType(typ) && protocol.MethodOf(c.Method).IsForRecords:
 		return nil
-	case c.Method == protocol.DeleteMethod && x.Placements.Placement().IsAbandoned(typ):
+	case protocol.MethodOf(c.Method).IsForAbandoned && x.Placements.Placement().IsAbandoned(typ):
 		// The keys of a type that no member has any more stay until an operator deletes them.
 		return nil
 	case len(x.Placements.Placement().TypeSets) == 0 && len(typ) <= MaxMethodBytes:

@@ -35,7 +35,7 @@ type branch struct {
 	lifetime Outcome // of the moved outcome that expires last
 	// removals counts the writes that have removed outcomes from the actor. A record stores the count
 	// at which its outcome was sent. If that is not below this one, the state is older than the outcome,
-	// or still has it.
+	// or still has it. An erasure raises it to its cutoff.
 	removals uint64
 	// isClosed is set by a restore. Later removals would count the records that it has undone.
 	isClosed bool
@@ -73,7 +73,7 @@ func currentBranch(e *protocol.Execute, now due.Wall) (b branch, isNew bool) {
 	}
 	// No other write of the key has this stamp. The time tells clusters apart.
 	id := hashName(now.Append([]byte(e.Next.String())))[:branchIDBytes]
-	return branch{id: id, lifetime: Lifetime(now.Add(emptyBranchTTL))}, true
+	return branch{id: id, lifetime: Lifetime(now.Add(emptyBranchTTL)), removals: pendingCutoff(e.State)}, true
 }
 
 // change returns the page change that stores b.

@@ -45,6 +45,10 @@
 // So the result depends neither on clocks, nor on the order in which keys are restored. The records of an
 // actor that keeps its state do no harm. If a deleted actor keeps newer messages, see [KeepOutcomes].
 //
+// # Erasures
+//
+// An erasure removes the results from outcomes and records, and keeps the rest; see [EraseOutcomes].
+//
 // # Older records
 //
 // In cluster version 1, all records are in one branch without an ID, and have tokens of their own. Their times

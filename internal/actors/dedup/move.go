@@ -109,15 +109,23 @@ func MoveOutcomes(e *protocol.Execute, saved []Moving, now due.Wall) *protocol.E
 // a new call reads its record in any case. Each batch begins at another page, so that records which are
 // unavailable do not hold up the others.
 func nextBatch(e *protocol.Execute, b branch, isRemoved map[string]bool, now due.Wall) (body []byte) {
-	pages := slices.Collect(e.State.Under(protocol.OutcomePrefix, ""))
-	pages = slices.DeleteFunc(pages, func(p *protocol.Page) bool {
-		return isBranchPage(p.Name) || p.Name == protocol.KeptTokenPage || isRemoved[p.Name]
-	})
+	pages := slices.DeleteFunc(outcomePages(e.State), func(p *protocol.Page) bool { return isRemoved[p.Name] })
 	const largePrime = 1_000_003
 	for i := 0; i < min(len(pages), maxMovedOutcomes) && len(body) < maxMovedBytes; i++ {
 		p := pages[(e.Seq*largePrime+uint64(i))%uint64(len(pages))]
-		left := time.Duration(max(Outcome(p.Data).ExpiresAt(), now) - now)
-		body = AppendMoving(body, Moving{Page: p.Name, Outcome: p.Data, Left: left, Branch: b.id, Removals: b.removals})
+		body = AppendMoving(body, b.moving(p, now))
 	}
 	return body
+}
+
+// outcomePages returns the pages of an actor that hold an Outcome.
+func outcomePages(state protocol.Pages) []*protocol.Page {
+	isOther := func(p *protocol.Page) bool { return isBranchPage(p.Name) || p.Name == protocol.KeptTokenPage }
+	return slices.DeleteFunc(slices.Collect(state.Under(protocol.OutcomePrefix, "")), isOther)
+}
+
+// moving returns the outcome in a page, on its way to its record in b.
+func (b branch) moving(p *protocol.Page, now due.Wall) Moving {
+	left := time.Duration(max(Outcome(p.Data).ExpiresAt(), now) - now)
+	return Moving{Page: p.Name, Outcome: p.Data, Left: left, Branch: b.id, Removals: b.removals}
 }

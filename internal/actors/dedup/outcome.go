@@ -108,7 +108,7 @@ func readStamp(r *binenc.Reader) (s protocol.Stamp) {
 }
 
 // Repeat returns the answer to e, a call with the same idempotency key: the first result, or
-// protocol.AppKeyReused if e asks for something else. The answer has the first call's stamp.
+// protocol.AppKeyReused if e asks for something else or the result was erased. The answer has the first call's stamp.
 func (o Outcome) Repeat(e *protocol.Execute, m Message) *protocol.Executed {
 	r := binenc.NewReader(o)
 	r.Take(lifetimeBytes)
@@ -122,6 +122,10 @@ func (o Outcome) Repeat(e *protocol.Execute, m Message) *protocol.Executed {
 		x.AppCode = protocol.AppUnknown
 		x.Text = fmt.Sprintf("the outcome of idempotency key %q of %s cannot be decoded; read what the call changes",
 			e.IdempotencyKey, e.Key)
+	case o.isErased():
+		x.AppCode = protocol.AppKeyReused
+		x.Text = fmt.Sprintf("a call with idempotency key %q has run, but %s was erased since, together with that call's "+
+			"answer; this call of %s was not run", e.IdempotencyKey, e.Key, e.Method)
 	case !first.isRepeatedBy(&e.Request, m):
 		x.AppCode = protocol.AppKeyReused
 		x.Text = fmt.Sprintf("idempotency key %q of %s was already used for another method or body, which may have "+

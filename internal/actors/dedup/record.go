@@ -33,7 +33,7 @@ type record struct {
 }
 
 const (
-	flagTooLong  = 1 // the answer exceeded MaxKept and was not stored
+	flagTooLong  = 1 // the answer exceeded MaxKept and was not stored, or was erased
 	flagFailed   = 2 // the handler has returned an error
 	flagEpoch    = 4 // the epoch differs from that of the previous record
 	flagNumbered = 8 // the id comes from a Session and has a sequence number

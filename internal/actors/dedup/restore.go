@@ -90,7 +90,8 @@ func savedOutcomes(saved protocol.Pages) (changes []protocol.Change) {
 
 // MustReplaceRecord reports whether a restore that overwrites its actor must also replace an existing record.
 // In a record of cluster version 1, a call that has run again may have taken the place of the saved outcome.
-// An imported one may have been Pending, and must send its call again. The records of branches never differ.
+// An imported one may have been Pending, and must send its call again. The records of branches differ only if
+// they were erased, and then stay so.
 func MustReplaceRecord(k protocol.Key, state, saved protocol.Pages, now due.Wall) bool {
 	outcome := ReadRecord(saved)
 	return k.Type == protocol.OutcomeType && now < outcome.ExpiresAt() && !bytes.Equal(outcome, ReadRecord(state))

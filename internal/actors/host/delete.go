@@ -19,10 +19,15 @@ func runDelete(d *Type, e *protocol.Execute) *protocol.Executed {
 	if err := d.checkDelete(e.State); err != nil {
 		return failed(e, protocol.Errorf(protocol.AppInvalid, "%v", err))
 	}
+	return deleted(e, deletedByOperator)
+}
+
+// deleted returns the outcome that deletes e's key, and ends its activation.
+func deleted(e *protocol.Execute, reason string) *protocol.Executed {
 	x := e.Outcome()
 	x.Changes = []protocol.Change{{Delete: true}}
 	x.Stop = true
-	x.Reason = deletedByOperator
+	x.Reason = reason
 	return x
 }
 
@@ -43,11 +48,20 @@ func (d *Type) checkDelete(pages protocol.Pages) error {
 	return d.CheckDelete(state)
 }
 
-// runAbandoned runs a request for a key whose type no program has any more. An operator can delete
+// runRemoval runs an operator's delete or erase, at most once.
+func (h *Host) runRemoval(d *Type, e *protocol.Execute) *protocol.Executed {
+	run := runDelete
+	if e.Method == protocol.EraseMethod {
+		run = runErase
+	}
+	return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return run(d, e) }))
+}
+
+// runAbandoned runs a request for a key whose type no program has any more. An operator can delete or erase
 // the key. Everything else waits, because the type may return.
 func (h *Host) runAbandoned(e *protocol.Execute) *protocol.Executed {
-	if e.Method == protocol.DeleteMethod {
-		return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return runDelete(nil, e) }))
+	if e.Method == protocol.DeleteMethod || e.Method == protocol.EraseMethod {
+		return h.runRemoval(nil, e)
 	}
 	x := failed(e, protocol.Errorf(protocol.AppUnavailable, "no member has the type of %s any more; "+
 		"start one with it, or delete the key", e.Key))

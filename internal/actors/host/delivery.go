@@ -75,6 +75,9 @@ func (h *Host) Undecodable(key protocol.Key) {
 // next due time and its change feed messages. It also notifies the receivers of new durable
 // messages.
 func (h *Host) finishWrite(e *protocol.Execute, x *protocol.Executed) *protocol.Executed {
+	if x.Reason == erased {
+		h.addErasure(e, x)
+	}
 	if e.Size.Outcomes > 0 && protocol.MethodOf(e.Method).IsWakeUp {
 		x.Changes = append(x.Changes, dedup.ExpireOutcomes(e.State, h.Now())...)
 	}

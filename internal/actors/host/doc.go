@@ -25,6 +25,7 @@
 //	outcomes.go, records.go                   calls with an idempotency key; older and restored outcomes
 //	delete.go, watch.go                       an operator's delete; watchers and change feeds
 //	import.go                                 checks and stores an imported state
+//	erase.go, erasure.go                      the write that erases a key; the work that completes it
 //
 // These store its state:
 //

@@ -36,6 +36,7 @@ import (
 //	delivery call      an endpoint          the answer             Close
 //	read of a record   takeLookup           the answer             Close
 //	move of outcomes   dispatch, runOnce    enough have moved      Close
+//	erasure            resumeErasure        a step that must wait  Close
 //	OnDeactivate       Ended                its return             Close
 type Host struct {
 	cfg   Config
@@ -54,6 +55,8 @@ type Host struct {
 
 	stats        Stats
 	recordWrites *semaphore.Weighted // see maxRecordWrites
+	erasures     *semaphore.Weighted // see maxErasures
+	erasing      sync.Map            // the keys for which resumeErasure has started an attempt
 
 	process atomic.Uint64 // see messages.Env.Process
 	lastJob atomic.Uint64
@@ -114,7 +117,8 @@ var builtin = kinds.Builtin()
 func New(cfg Config) *Host {
 	cfg.Outcomes = cmp.Or(cfg.Outcomes, new(budget.Account))
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
-		feeds: map[string][]*Feed{}, recordWrites: semaphore.NewWeighted(maxRecordWrites)}
+		feeds: map[string][]*Feed{}, recordWrites: semaphore.NewWeighted(maxRecordWrites),
+		erasures: semaphore.NewWeighted(maxErasures)}
 	h.stats.Events = map[Event]*atomic.Uint64{}
 	for _, d := range withAllDerived(cfg.Types) {
 		h.types[d.Name] = d
@@ -159,7 +163,10 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 	switch {
 	case e.Key.Type == protocol.PreImageType: // it only stores another key's state, and has no actor
 		return messages.RunPreImage(e, h.Now())
+	case e.Method == protocol.ErasureMethod:
+		return h.runErasure(e)
 	case needsOnlyEndpoint(e.Method):
+		h.resumeErasure(e)
 		// This comes before the expiry, which may need room in the outbox. Only delivery frees it.
 		return h.finishWrite(e, h.runEndpoint(h.activation(e), e, nil))
 	case e.Method == protocol.MoveOutcomesMethod: // also before the expiry, because it frees room too
@@ -173,12 +180,12 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		// If earlier reminders must run first, dispatch keeps the callers away.
 		h.stats.Expired.Add(1)
 		return h.finishWrite(e, messages.Expire(e, h.env(nil)))
-	case d != nil && protocol.IsSegmentType(d.Name):
+	case d != nil && protocol.IsSegmentType(d.Name) && e.Method != protocol.EraseMethod:
 		// Its restore and its delete wait for the key of the log, which a worker of the engine must not do.
 	case e.Method == protocol.RestoreMethod && h.hasType(e.Key.Type):
 		return h.restore(d, e)
-	case e.Method == protocol.DeleteMethod && h.hasType(e.Key.Type):
-		return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return runDelete(d, e) }))
+	case (e.Method == protocol.DeleteMethod || e.Method == protocol.EraseMethod) && h.hasType(e.Key.Type):
+		return h.runRemoval(d, e)
 	case protocol.IsRecordType(e.Key.Type):
 		return h.finishWrite(e, h.runRecord(e))
 	case d == nil && len(h.cfg.Incoming) == 0: // a built-in type, or an unknown one, which is refused
@@ -427,7 +434,8 @@ func findDuplicate(table *dedup.Table, e *protocol.Execute) *protocol.Executed {
 	case dedup.RanBefore:
 		// Not protocol.AppFailed: that would mean that the changes were undone, but they are committed.
 		x = failed(e, protocol.Errorf(protocol.AppUnknown, "a request of %s has run before, but its answer is no "+
-			"longer kept (only recent answers of up to %d bytes are); read what it changed", e.Key, dedup.MaxKept))
+			"longer kept (only recent answers of up to %d bytes are, until the key is erased); read what it changed",
+			e.Key, dedup.MaxKept))
 		x.HasSideEffects = true
 	case dedup.Unknown:
 		// Only the caller knows whether there was another attempt. If not, it sends the request

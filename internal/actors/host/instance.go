@@ -322,7 +322,7 @@ func (i *instance) runHandler(ctx *turnCtx, e *protocol.Execute) *protocol.Execu
 		if err != nil {
 			return err
 		}
-		return checkAnswer(i.key, displayName(e.Method), body)
+		return cmp.Or(t.checkErase(), checkAnswer(i.key, displayName(e.Method), body))
 	}
 	if isQuery {
 		err = i.runQuery(t, e.Method, answer)
@@ -531,7 +531,7 @@ func (i *instance) end(reason string) {
 	i.ended = true
 	cancelTimers(i.timers)
 	// OnDeactivate must not see a state that was discarded or deleted.
-	if i.d.OnDeactivate == nil || i.loadState == notLoaded || reason == deletedByOperator {
+	if i.d.OnDeactivate == nil || i.loadState == notLoaded || reason == deletedByOperator || reason == erased {
 		return
 	}
 	err := i.protected("OnDeactivate", func() error {

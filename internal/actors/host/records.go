@@ -39,6 +39,8 @@ func (h *Host) runRecord(e *protocol.Execute) *protocol.Executed {
 	switch e.Method {
 	case protocol.ReadOutcomeMethod:
 		x.Body = dedup.AnswerLookup(e.State, e.Body)
+	case protocol.EraseOutcomeMethod:
+		x.Changes = dedup.EraseRecord(e.State, e.Body)
 	case protocol.WriteOutcomeMethod:
 		moving, err := dedup.ParseMoving(e.Body)
 		if err != nil { // after a success, the actor would remove the outcome

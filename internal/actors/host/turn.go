@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -178,7 +179,7 @@ const stopped = "stopped"
 func (t *Turn) Stop() {
 	t.mutateOrReport("Stop", func() {
 		t.stop = true
-		t.reason = stopped
+		t.reason = cmp.Or(t.reason, stopped) // it must not undo Erase
 	})
 }
 

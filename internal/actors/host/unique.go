@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"errors"
+	"iter"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -35,12 +36,14 @@ import (
 //  6. A stored state may have a value that another key has claimed. It then marks the claim as shared. The holder
 //     of such a claim does not speak for all keys, so the index is asked too before a write or step 4 gets its way.
 
-// Member is what a Host needs of its member for unique indexes.
+// Member is what a Host needs of its member for unique indexes and erasures.
 type Member interface {
 	// Scan queries an index. It runs no interceptor, because the query is not the application's.
 	Scan(ctx context.Context, q calls.ListQuery) (raw.ListPage, error)
 	// CheckIndex returns an error if the entries of an index may not be those of this program.
 	CheckIndex(ctx context.Context, typ, index string) error
+	// Records yields all records with the outcomes of an actor, in batches.
+	Records(ctx context.Context, actor protocol.Key) iter.Seq2[[]raw.SavedKey, error]
 }
 
 // claim records which key holds one value of a unique index. It is the state of a key of the type

@@ -15,6 +15,8 @@ type Feed struct {
 	Source string // the name of the actor type whose changes it has
 	// Message returns the message for one change. pages is the state after it, and is empty after a delete.
 	Message func(key, stamp string, pages map[string][]byte) messages.Message
+	// Partition returns the key that has the events of a key of Source.
+	Partition func(key string) protocol.Key
 }
 
 // addChangeMessages adds to a write what tells others about it: durable messages for change feeds, for

@@ -235,10 +235,8 @@ func (f *Field) Redact(r Redaction) error {
 		f.head.Pending = append(f.head.Pending, inSegments)
 	}
 	for n := max(r.From, f.Tail.First()); n < min(r.To, f.Next); n++ {
-		b, _ := f.Tail.At(n)
-		if size := b.Size(); r.apply(&b) {
-			f.Tail.Set(n, b)
-			f.resizeTail(b.Size() - size)
+		if b, _ := f.Tail.At(n); r.apply(&b) {
+			f.ReplaceInTail(n, b)
 		}
 	}
 	f.head.Redactions++

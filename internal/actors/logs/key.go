@@ -26,6 +26,9 @@ const (
 // IsMethod reports whether RunKey or RunSegment runs a method.
 func IsMethod(method string) bool { return strings.HasPrefix(method, protocol.ReadLogMethod) }
 
+// IsDrop reports whether a durable message with the given method removes segments.
+func IsDrop(method string) bool { return method == dropMethod }
+
 // sweep is a drop or a redaction that goes from a segment down to the segment Last.
 type sweep struct {
 	Last       uint64    `json:"Last"`

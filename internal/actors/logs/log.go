@@ -76,6 +76,13 @@ func (l *Log) Append(records []byte, count int, now int64) {
 	l.resizeTail(b.Size())
 }
 
+// ReplaceInTail gives element n of the tail other records.
+func (l *Log) ReplaceInTail(n uint64, b Batch) {
+	old, _ := l.Tail.At(n)
+	l.Tail.Set(n, b)
+	l.resizeTail(b.Size() - old.Size())
+}
+
 func (l *Log) resizeTail(bytes int) {
 	l.Bytes += int64(bytes)
 	l.TailBytes += bytes

@@ -1,6 +1,7 @@
 package logs
 
 import (
+	"cmp"
 	"slices"
 	"sort"
 	"sync/atomic"
@@ -30,7 +31,7 @@ func newRing(q Request, c Chunk) *ring {
 		filled: new(atomic.Uint64)}
 	if c.Generation == 0 { // for example after a long poll has timed out
 		r.generation = q.Generation
-		r.redactions = q.Redactions
+		r.redactions = cmp.Or(c.Redactions, q.Redactions) // a topic has redactions, but no generation
 	}
 	_, r.batches = cut(c.Batches, r.from)
 	r.bytes = sizeOf(r.batches)

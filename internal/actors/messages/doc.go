@@ -28,7 +28,7 @@
 //	@msg/pending/out/PEER/N  a Message in the queue for one receiver
 //	@msg/pending/in/PEER     the cursor for one sender
 //	@msg/delayed/TIME/...    a Message that enters its queue at that time
-//	@msg/dead/ID             a Message that has failed: a dead letter, which only an operator removes
+//	@msg/dead/ID             a Message that has failed: a dead letter, which an operator or an erasure removes
 //
 // A page that cannot be decoded is logged and listed, and stays until an operator discards it. It
 // holds up its own queue, and nothing else. A reminder also ends when its key expires.

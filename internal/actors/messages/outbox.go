@@ -118,7 +118,7 @@ func (o *Outbox) finish(page string, m *Message, result *Outcome) {
 		callback.Method = m.ReplyTo
 		callback.Body = result.Body
 		o.Send(callback)
-	case result.AppCode == 0:
+	case result.AppCode == 0 || m.OnFailure == erasedMethod:
 	case m.OnFailure != "":
 		callback.Method = m.OnFailure
 		callback.Body = m.Body
