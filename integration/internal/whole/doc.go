@@ -47,7 +47,7 @@
 //	routes.go        sends those through members, the client and HTTP
 //	schemas.go       an actor type in two schema versions
 //	messages.go      durable messages, and values with a TTL
-//	idempotency.go   repeated calls, across programs, deletes, expiry and records
+//	idempotency.go   repeated calls, across programs, deletes, erasures, expiry and records
 //	restores.go      repeated calls, across restores of a key, a type and everything
 //	workflows.go     a workflow in two programs
 //	indexes.go       indexes, a change feed and a watcher of all keys

@@ -30,13 +30,19 @@ type receipt struct {
 
 var lastReceipt atomic.Int64
 
-// countCall is the handler. The value of the message decides whether it also deletes the key or lets it expire.
+// erasingValues divides the values of the calls that erase their key. They are rare, so that most repeats get answers.
+const erasingValues = 41
+
+// countCall is the handler. The value of the message decides whether it also deletes or erases the key, or lets
+// it expire.
 func countCall(ctx context.Context, t *callCounter, value int) receipt {
 	t.Calls++
-	switch value % 7 {
-	case 0:
+	switch {
+	case value%erasingValues == 0:
+		actor.Current(ctx).Erase()
+	case value%7 == 0:
 		actor.Current(ctx).Delete()
-	case 1:
+	case value%7 == 1:
 		actor.ExpireAt(ctx, actor.Now(ctx).Add(time.Second))
 	}
 	paddings := [...]int{0, 0, 0, dedup.MaxKeptOutcomeBytes / 3, dedup.MaxOutcomeBytes}
@@ -109,10 +115,13 @@ type keyedCall struct {
 
 // repeatCall makes a new call, and repeats one. The repeat must get the first answer, whichever programs the
 // caller and the member have, and wherever the outcome is by now. No program must be able to use its
-// idempotency key for another value.
+// idempotency key for another value. After an erasure, the repeat may be refused, but must not run.
 func (w *worker) repeatCall(n *chainmail.Node) {
 	w.n++
 	s := &keyedCall{id: fmt.Sprint("call", w.n), value: w.n, isHTTP: w.rnd.IntN(2) == 0, began: w.f.phase()}
+	if s.value%erasingValues == 0 {
+		w.lastErasure = s.value
+	}
 	var err error
 	s.number, err = w.sendKeyedCall(n, s, w.rnd.IntN(2))
 	if err == nil {
@@ -123,7 +132,8 @@ func (w *worker) repeatCall(n *chainmail.Node) {
 	}
 	s = pick(w.rnd, w.keyedCalls...)
 	number, err := w.sendKeyedCall(n, s, w.rnd.IntN(2))
-	isWrong := err == nil && number != s.number || errors.Is(err, rpc.ErrRejected)
+	mayBeErased := s.value < w.lastErasure
+	isWrong := err == nil && number != s.number || errors.Is(err, rpc.ErrRejected) && !mayBeErased
 	if isWrong && !w.f.lostSince(s.began) {
 		w.f.found.add("repeated", "the repeat of %s of idempotent/%s: got %d, %v, want %d",
 			s.id, w.key, number, err, s.number)

@@ -27,6 +27,9 @@ type indexedState struct {
 	TTL    time.Duration
 }
 
+// erases reports whether the write is a delete that also erases the key.
+func (s indexedState) erases() bool { return s.Name == "" && s.Number%3 == 0 }
+
 // feedSubscriber subscribes to the change feed of the indexed keys.
 type feedSubscriber struct {
 	Next   map[int]uint64 // by partition
@@ -57,7 +60,9 @@ func newIndexedProgram(schema int) (p indexedProgram) {
 	p.typ = actor.NewType("indexed", o)
 	p.set = actor.Handle(p.typ, "set", func(ctx context.Context, c *indexedState, to indexedState) (actor.None, error) {
 		*c = to
-		if to.Name == "" {
+		if to.erases() {
+			actor.Current(ctx).Erase()
+		} else if to.Name == "" {
 			actor.Current(ctx).Delete()
 		} else if actor.ExpireAt(ctx, time.Time{}); to.TTL > 0 {
 			actor.ExpireAt(ctx, actor.Now(ctx).Add(to.TTL))
@@ -95,13 +100,15 @@ type indexedLog struct {
 	// The key may keep it although it is a duplicate.
 	restoredName string
 	written      []int // the numbers of the acknowledged writes since the last restore, which drops unsent events
+	erased       int   // how many of them precede an acknowledged erasure
 }
 
 // minSwapWait is the shortest time after which a write fails because two keys swap unique values.
 // It is below minHoldsTimeout of package host, because an owner answers a little before a deadline.
 const minSwapWait = 400 * time.Millisecond
 
-// writeIndexed writes, deletes, saves or restores the worker's indexed key. After a write, the indexes must have it.
+// writeIndexed writes, deletes, erases, saves or restores the worker's indexed key. After a write, the indexes
+// must have it.
 func (w *worker) writeIndexed(n *chainmail.Node) {
 	ctx, p, log, began := context.Background(), &indexedPrograms[1], &w.indexed, w.f.phase()
 	w.n++
@@ -115,6 +122,7 @@ func (w *worker) writeIndexed(n *chainmail.Node) {
 	case 1:
 		if log.saved != nil {
 			log.written = nil
+			log.erased = 0
 			_ = actor.CBOR.Unmarshal(log.saved["Name"], &log.restoredName) // each saved state has one
 			w.f.restored.Store(w.key, true)
 			w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
@@ -129,7 +137,7 @@ func (w *worker) writeIndexed(n *chainmail.Node) {
 	to := indexedState{pick(w.rnd, append(uniqueNames[:3:3], "")...), w.n, pick(w.rnd, 0, 0, 0, time.Second)}
 	err := w.call(n, "rename", func(ctx context.Context, a actor.Asker) error {
 		if isByOperator := to.Name == "" && to.Number%2 == 0 && a == n; isByOperator { // clients may not
-			return deleteAsOperator(ctx, n, protocol.Key{Type: p.typ.Name(), Name: w.key})
+			return removeAsOperator(ctx, n, protocol.Key{Type: p.typ.Name(), Name: w.key}, to)
 		}
 		asked := time.Now()
 		_, err := p.set.Ask(ctx, a, w.key, to)
@@ -140,6 +148,9 @@ func (w *worker) writeIndexed(n *chainmail.Node) {
 	})
 	if err == nil && to.Name != log.restoredName {
 		log.restoredName = ""
+	}
+	if err == nil && to.erases() {
+		log.erased = len(log.written)
 	}
 	if err != nil || to.Name == "" {
 		return
@@ -244,8 +255,10 @@ func (f *featureRun) compareIndexed(v *watchedStates, workers []*worker) error {
 }
 
 // compareFeed checks that the feed has each acknowledged write, in order, and ends with the listed states.
+// Those before an erasure have no state.
 func (f *featureRun) compareFeed(ctx context.Context, listed map[string]indexedState, workers []*worker) error {
 	last, later, numbers := map[string]indexedState{}, map[string]protocol.Stamp{}, map[string][]int{}
+	omitted := map[string]int{}
 	for e, err := range indexedPrograms[1].feed.ReadBackward(ctx, f.client, nil) {
 		if err != nil {
 			return err
@@ -256,8 +269,14 @@ func (f *featureRun) compareFeed(ctx context.Context, listed map[string]indexedS
 		if isEarlier && !stamp.Less(next) {
 			return fmt.Errorf("the feed has %s of %s before %s", stamp, e.Key, next)
 		}
-		if e.Value.Deleted {
+		if e.Value.Omitted {
+			omitted[e.Key]++
+		}
+		if e.Value.Deleted || e.Value.Omitted {
 			continue
+		}
+		if omitted[e.Key] > 0 {
+			return fmt.Errorf("the feed has the state of %s of %s, before an erased event", stamp, e.Key)
 		}
 		numbers[e.Key] = append(numbers[e.Key], e.Value.State.Number)
 		if !isEarlier {
@@ -265,8 +284,8 @@ func (f *featureRun) compareFeed(ctx context.Context, listed map[string]indexedS
 		}
 	}
 	for _, w := range workers {
-		if i := slices.IndexFunc(w.indexed.written, func(n int) bool { return !slices.Contains(numbers[w.key], n) }); i >= 0 {
-			return fmt.Errorf("the feed lacks write %d of %s", w.indexed.written[i], w.key)
+		if err := w.indexed.compare(numbers[w.key], omitted[w.key]); err != nil {
+			return fmt.Errorf("the feed of %s: %w", w.key, err)
 		}
 	}
 	if !maps.Equal(last, listed) {
@@ -275,9 +294,25 @@ func (f *featureRun) compareFeed(ctx context.Context, listed map[string]indexedS
 	return nil
 }
 
-// deleteAsOperator makes the call behind "cluster actors delete".
-func deleteAsOperator(ctx context.Context, n *chainmail.Node, key protocol.Key) error {
+// compare checks the acknowledged writes against the numbers in a feed, and its count of events without a state.
+func (log *indexedLog) compare(numbers []int, omitted int) error {
+	for i, n := range log.written {
+		switch isInFeed := slices.Contains(numbers, n); {
+		case isInFeed && i < log.erased:
+			return fmt.Errorf("it still has the erased write %d", n)
+		case !isInFeed && i >= omitted: // an erasure with an unknown outcome may have reached beyond log.erased
+			return fmt.Errorf("it lacks write %d", n)
+		}
+	}
+	return nil
+}
+
+// removeAsOperator makes the call behind "cluster actors delete" or "cluster actors erase".
+func removeAsOperator(ctx context.Context, n *chainmail.Node, key protocol.Key, to indexedState) error {
 	q := protocol.Request{Key: key, Method: protocol.DeleteMethod}
+	if to.erases() {
+		q.Method = protocol.EraseMethod
+	}
 	_, err := calls.Of(n).Do(ctx, calls.Call{Request: q, Idempotent: true})
 	return err
 }

@@ -53,6 +53,8 @@ type worker struct {
 	sagas      []*startedSaga
 	indexed    indexedLog
 
+	lastErasure int // the value of the last keyedCall that may have erased its key
+
 	stopWatcher func()
 	mu          sync.Mutex
 	written     map[versionedState]bool // all states that its versioned key may ever have had
