@@ -29,6 +29,7 @@ type layer struct {
 const (
 	raftAndStores = "github.com/hashicorp/raft go.etcd.io/bbolt github.com/cockroachdb/pebble/v2 " + postgres
 	postgres      = "github.com/jackc/pgx/v5"
+	optional      = postgres + " github.com/minio/minio-go/v7"
 	actors        = "internal/actors"
 )
 
@@ -62,7 +63,8 @@ var layers = []layer{
 	{packages: actors + "/dedup"},
 	{packages: actors + "/kinds", without: "net", why: "it is pure, and so is dedup"},
 	{packages: actors + "/messages " + actors + "/changes"},
-	{packages: "internal/snapshot"},
+	{packages: "internal/snapshot internal/backup/destination"},
+	{packages: "internal/backup server/s3"},
 	{packages: actors + "/calls", hidden: "engine engine/core coordinator"},
 	{packages: actors + "/logs", hidden: "engine engine/core coordinator"},
 	{packages: actors + "/host", hidden: "engine engine/core coordinator"},
@@ -75,12 +77,12 @@ var layers = []layer{
 		why: "clients have no log, no store and no metrics of members"},
 	{packages: "internal/scan internal/status"},
 	{packages: "internal/member"},
-	{packages: ".", without: postgres + " github.com/hashicorp/hcl/v2", why: "embedders get neither unless they import it"},
+	{packages: ".", without: optional + " github.com/hashicorp/hcl/v2", why: "embedders get them only if they import them"},
 	{packages: "chainmailtest server/internal/config internal/api server/metrics"},
 	{packages: "internal/rows"},
-	{packages: "server/httpapi", without: postgres + " github.com/spf13/cobra", why: "the HTTP API does not need the command"},
-	{packages: "server/internal/agent", without: postgres + " github.com/spf13", why: "the agent knows no command and no flag"},
-	{packages: "server", without: postgres, why: "only programs that import engine/store/postgres get the driver"},
+	{packages: "server/httpapi", without: optional + " github.com/spf13/cobra", why: "the HTTP API does not need the command"},
+	{packages: "server/internal/agent", without: optional + " github.com/spf13", why: "the agent knows no command and no flag"},
+	{packages: "server", without: optional, why: "only programs that import engine/store/postgres or server/s3 get their libraries"},
 	{packages: "internal/demo/load cmd/cluster/demo/navaids"},
 	{packages: "internal/demo"},
 	{packages: "cmd/cluster"},

@@ -73,6 +73,7 @@ type Config struct {
 	Membership Membership
 	Raft       Raft
 	Limits     Limits
+	Backup     Backup
 	Transfer   admin.TransferLimits // used only when the cluster is formed
 	Store      string               // StorePebble, which is the default, StorePostgres or StoreMemory
 	StoreDSN   string               // the PostgreSQL database: a URL or key=value pairs, as for libpq
@@ -255,7 +256,7 @@ func (c *Config) Check() error {
 	case c.Membership.RemoveDownAfter > 0 && c.Membership.RemoveDownAfter < c.Membership.DownAfter:
 		return bad("remove_down_after %s is below down_after %s", c.Membership.RemoveDownAfter, c.Membership.DownAfter)
 	}
-	if err := c.Limits.check(); err != nil {
+	if err := cmp.Or(c.Limits.check(), c.Backup.check()); err != nil {
 		return err
 	}
 	for _, a := range c.RetryJoin {
@@ -282,12 +283,16 @@ func (c *Config) Check() error {
 
 // CheckFiles returns an error if one of the TLS files cannot be used, or if the certificate was
 // not issued for NodeID. Unlike Start, it also rejects a certificate that is outside its validity
-// period or not signed by a CA in the CA file. It also checks StoreDSN, which may name files.
+// period or not signed by a CA in the CA file. It also checks StoreDSN and Backup.To, which may
+// name files.
 func (c *Config) CheckFiles() error {
 	if c.Store == StorePostgres {
 		if err := store.Postgres.Check(c.StoreDSN); err != nil {
 			return fmt.Errorf("store.dsn: %w", err)
 		}
+	}
+	if _, err := c.Backup.open(""); err != nil { // it has no connection to close yet
+		return err
 	}
 	secure, _, err := c.readFiles(c.NodeID)
 	if err != nil || secure == nil {

@@ -23,6 +23,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/changes"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/backup"
 	"chainmail/internal/budget"
 	"chainmail/internal/descriptors"
 	"chainmail/internal/dns"
@@ -36,7 +37,7 @@ import (
 	"chainmail/transport"
 )
 
-// parts opens, connects and closes the components of a Node. It runs six goroutines of its own:
+// parts opens, connects and closes the components of a Node. It runs seven goroutines of its own:
 //
 //	goroutine                                       ended by        waited for by
 //	reloads the revocation list                     the end of ctx  close
@@ -44,6 +45,7 @@ import (
 //	adds existing keys to secondary indexes         the end of ctx  close
 //	records that unique indexes are built           the end of ctx  close
 //	monitors the memory usage of the process        the end of ctx  close
+//	makes the scheduled backups                     the end of ctx  close
 //	calls close after a fatal error                 the end of ctx  nobody
 type parts struct {
 	cfg  Config
@@ -68,6 +70,7 @@ type parts struct {
 	caller    *calls.Caller
 	reporter  *status.Reporter
 	scanner   *scan.Scanner
+	backups   *backup.Scheduler
 	limits    atomic.Pointer[Limits]
 	budget    budget.Budget
 
@@ -143,9 +146,12 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	}
 	n.caller.Router = n.self.Router(n.engine)
 	n.caller.Placements = n.coord
+	if err := n.openBackups(); err != nil {
+		return err
+	}
 	n.reporter = status.New(status.Config{ID: n.id, Address: n.self.Address, Began: began, Log: n.coord, Engine: n.engine,
 		Transport: n.transport, Store: n.store, Logger: n.log, Member: n.self, Caller: n.caller, Host: n.host, TLS: n.tls,
-		Accounts: n.accounts(), Clock: n.self.Clock})
+		Accounts: n.accounts(), Clock: n.self.Clock, Backups: n.backups})
 	n.scanner = scan.New(scan.Config{ID: n.id, Log: n.coord, Engine: n.engine, Store: n.store, Peers: n.self,
 		Caller: n.caller, Host: n.host, Clock: n.self.Clock})
 	n.reporter.ShowLimits(n.cfg.Limits.byName())
@@ -163,6 +169,7 @@ func (n *parts) run() {
 	n.wg.Go(func() { n.host.MigrateIdle(n.ctx, n.engine) })
 	n.wg.Go(func() { n.host.BuildIndexes(n.ctx, n.engine, n.store) })
 	n.wg.Go(func() { status.MarkBuiltIndexes(n.ctx, n.reporter) })
+	n.wg.Go(func() { n.backups.Run(n.ctx) })
 	n.wg.Go(func() { n.caller.Memory.Run(n.ctx, n.engine.SaveMemory, n.reporter.Happened) })
 	go func() {
 		select {

@@ -225,6 +225,8 @@ type MemberStatus struct {
 	AbandonedTypes []string `json:"abandoned_types,omitempty"`
 	// Wiped reports that the member runs without its Raft log, so that it cannot vote.
 	Wiped bool `json:"wiped,omitempty"`
+	// Backup is what the member knows about the scheduled backups. It is nil if it has no destination for them.
+	Backup *BackupStatus `json:"backup,omitempty"`
 }
 
 // StoreStatus describes the disk and the key cache of a member. What its store does not know is 0.

@@ -153,6 +153,30 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           runbook: docs/operate/alerts.md#chainmailcertificateexpires
+      # All members report the backups, so a change of leader leaves no gap. Without one, the timestamp is 0.
+      - alert: ChainmailBackupOverdue
+        expr: >
+          time() - max by (job) (chainmail_backup_last_success_timestamp_seconds)
+          > 3 * max by (job) (chainmail_backup_interval_seconds)
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has missed three backups, or has none"
+          runbook: docs/operate/alerts.md#chainmailbackupoverdue
+      - alert: ChainmailBackupFails
+        expr: max by (job) (chainmail_backup_failing) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} cannot save backups, or cannot delete the expired ones"
+          runbook: docs/operate/alerts.md#chainmailbackupfails
+      - alert: ChainmailNoBackups
+        expr: group by (job) (chainmail_raft_leader) unless group by (job) (chainmail_backup_interval_seconds)
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has no scheduled backups"
+          runbook: docs/operate/alerts.md#chainmailnobackups
       - alert: ChainmailDeadLetters
         expr: max by (job) (chainmail_dead_letters) > 0
         for: 5m

@@ -9,6 +9,9 @@ tests:
       - {series: 'chainmail_raft_leader{job="chainmail", instance="m1"}', values: "1x20 _ _ 0x100"}
       - {series: 'chainmail_raft_leader{job="chainmail", instance="m2"}', values: "0x20 1x102"}
       - {series: 'chainmail_members_down{job="chainmail", instance="m2"}', values: "0x20 1 0x101"}
+      - {series: 'chainmail_backup_last_success_timestamp_seconds{job="chainmail", instance="m2"}', values: "0x5 300+60x117"}
+      - {series: 'chainmail_backup_interval_seconds{job="chainmail", instance="m2"}', values: "60x123"}
+      - {series: 'chainmail_backup_failing{job="chainmail", instance="m2"}', values: "0x20 1 0x101"}
       - {series: 'chainmail_members_lost_total{job="chainmail", instance="m2"}', values: "0x20 1x102"}
       - {series: 'chainmail_members_refilling{job="chainmail", instance="m2"}', values: "0x20 1x5 0x97"}
       - {series: 'chainmail_ring_missing_members{job="chainmail", instance="m2"}', values: "0x122"}
@@ -358,3 +361,37 @@ tests:
             exp_annotations:
               summary: "Members of chainmail have started without their stores: 2"
               runbook: docs/operate/alerts.md#chainmailstoremissing
+  # m1 makes a backup in each of 20 minutes and dies. m2 takes over, and fails. The job "other" makes none.
+  - interval: 1m
+    input_series:
+      - {series: 'chainmail_raft_leader{job="chainmail", instance="m2"}', values: "0x20 1x70"}
+      - {series: 'chainmail_raft_leader{job="other", instance="m1"}', values: "1x90"}
+      - {series: 'chainmail_backup_last_success_timestamp_seconds{job="chainmail", instance="m1"}', values: "0+60x20 stale"}
+      - {series: 'chainmail_backup_last_success_timestamp_seconds{job="chainmail", instance="m2"}', values: "0+60x20 1200x70"}
+      - {series: 'chainmail_backup_interval_seconds{job="chainmail", instance="m2"}', values: "60x90"}
+      - {series: 'chainmail_backup_failing{job="chainmail", instance="m2"}', values: "0x20 1x70"}
+    alert_rule_test:
+      - {alertname: ChainmailBackupOverdue, eval_time: 38m}
+      - alertname: ChainmailBackupOverdue
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: chainmail}
+            exp_annotations:
+              summary: "chainmail has missed three backups, or has none"
+              runbook: docs/operate/alerts.md#chainmailbackupoverdue
+      - {alertname: ChainmailBackupFails, eval_time: 50m}
+      - alertname: ChainmailBackupFails
+        eval_time: 52m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chainmail}
+            exp_annotations:
+              summary: "chainmail cannot save backups, or cannot delete the expired ones"
+              runbook: docs/operate/alerts.md#chainmailbackupfails
+      - {alertname: ChainmailNoBackups, eval_time: 59m}
+      - alertname: ChainmailNoBackups
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: other}
+            exp_annotations:
+              summary: "other has no scheduled backups"
+              runbook: docs/operate/alerts.md#chainmailnobackups

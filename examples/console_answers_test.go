@@ -60,6 +60,13 @@ func TestConsoleShowsStateAndCause(t *testing.T) {
 	}
 }
 
+func TestConsoleShowsTheAgeOfTheLastBackup(t *testing.T) {
+	backup := `"backup": {"to": "/mnt/backups", "last": "2027-01-01T00:00:00Z", "age_ns": 42e10}, "ring"`
+	answer := strings.Replace(overview("null"), `"ring"`, backup, 1)
+	b := openConsole(t, map[string]func() string{"/v1/overview": func() string { return answer }})
+	b.shows("backup", "Last backup: 7 min ago")
+}
+
 // A billion bytes are 1 GB, not 1BB.
 func TestConsoleShowsGigabytes(t *testing.T) {
 	b := openConsole(t, map[string]func() string{

@@ -93,7 +93,7 @@ func TestMetricsExist(t *testing.T) {
 	t.Chdir(dir)
 	expect(t, nil, 0, "", "tls", "ca")
 	expect(t, nil, 0, "", "tls", "cert", "me", "--role", "admin")
-	c := startCluster(t, 3, process.Settings{Certs: dir, Store: "pebble"})
+	c := startCluster(t, 3, process.Settings{Certs: dir, Store: "pebble", Extra: `backup { to = "` + dir + `/backups" }`})
 	for key, file := range map[string]string{"CA": "ca.pem", "CERT": "me.pem", "KEY": "me-key.pem"} {
 		t.Setenv("CLUSTER_"+key+"_FILE", file)
 	}

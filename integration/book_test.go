@@ -44,9 +44,10 @@ var stubs = []struct{ command, does string }{
 }
 
 // hostReplacer replaces the host names and paths of the runbook by those of the test.
-func hostReplacer(network string) *strings.Replacer {
+func hostReplacer(network, dir string) *strings.Replacer {
 	return strings.NewReplacer("host1", network+"1", "host2", network+"2", "host3", network+"3", "host4", network+"4",
-		"host$", network+"$", "/etc/cluster", "etc", "/var/lib/cluster", "data", "/usr/local/bin", "bin")
+		"host$", network+"$", "/etc/cluster", "etc", "/var/lib/cluster", "data", "/usr/local/bin", "bin",
+		"/mnt/backups", dir+"/backups")
 }
 
 // setups has, by section title, the commands that create the situation which a section of
@@ -63,6 +64,11 @@ var setups = map[string]string{
 cluster kv put other world
 cluster snapshot save monday.snap
 cluster kv delete greeting
+`,
+	"Restore as of a time": frequentBackups + `when=$(date -u +%FT%TZ)
+cluster kv put greeting oops
+`,
+	lostCluster: frequentBackups + `old=$(ls /mnt/backups)
 `,
 	"Most members are down": `kill -9 $(cat $hosts/host2/pid $hosts/host3/pid)
 `,
@@ -92,6 +98,17 @@ kill -9 $(<$hosts/host1/pid) $(<$hosts/host2/pid)
 until cluster operator recover --plan >plan 2>&1; do sleep 0.1; done
 `,
 }
+
+// lostCluster is the section of the runbook that TestBackupsInS3 runs too.
+const lostCluster = "If the whole cluster is lost"
+
+// frequentBackups waits until a scheduled backup has a key, and has ended before the current second.
+const frequentBackups = `cluster kv put greeting hello
+printf 'backup {\n to = "/mnt/backups"\n every = "2s"\n}\n' >backup.hcl
+for i in 1 2 3; do scp backup.hcl host$i:/etc/cluster; ssh host$i systemctl restart; done
+until cluster snapshot verify /mnt/backups --as-of 1s &>/dev/null; do sleep 0.1; done
+cluster status --wait-ready
+`
 
 // newBinary puts the binary of an upgrade into the current directory.
 const newBinary = "cp $(command -v cluster) .\n"
@@ -247,7 +264,7 @@ func (task section) test(t *testing.T, first section) {
 		}
 	}
 	network, dir := loopback(t), t.TempDir()
-	out, err := shell(t, dir, hostReplacer(network).Replace(script))
+	out, err := shell(t, dir, hostReplacer(network, dir).Replace(script))
 	if strings.Contains(out, "\nmount: ") {
 		t.Skipf("no disk can be made small here: %s", out)
 	}
@@ -258,7 +275,7 @@ func (task section) test(t *testing.T, first section) {
 	for i, b := range task.blocks {
 		_, printed, _ := strings.Cut(out, fmt.Sprintf("\n%s%d\n", mark, i-1))
 		printed, _, _ = strings.Cut(printed, "\n"+mark)
-		if want := hostReplacer(network).Replace(b.text); b.language == "" && !shows(printed, want) {
+		if want := hostReplacer(network, dir).Replace(b.text); b.language == "" && !shows(printed, want) {
 			t.Errorf("the commands print\n%s\nwhich does not show\n%s", printed, want)
 		}
 	}

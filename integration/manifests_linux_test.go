@@ -86,6 +86,7 @@ chainmail:
   image: x
   publicPort: 8080
   zoneLabel: rack
+  backup: {to: /own-backups, keep: 0, existingSecret: own-keys}
   podLabels: {team: own-label}
   podAnnotations: {mesh: own-annotation}
   scaleJob: {podLabels: {team: job-label}, podAnnotations: {mesh: job-annotation}}
@@ -107,7 +108,7 @@ chainmail:
 		texts[id] = m.text
 	}
 	for id, wants := range map[string][]string{
-		"StatefulSet/shop-chainmail":    {"own-label", "own-annotation", "own-account"},
+		"StatefulSet/shop-chainmail":    {"own-label", "own-annotation", "own-account", `to = "/own-backups"`, `keep = "0"`, "own-keys"},
 		"StatefulSet/shop-second":       {"serviceAccountName: \"shop-second\""},
 		"Job/shop-chainmail-scale":      {"job-label", "job-annotation"},
 		"ServiceAccount/own-account":    {"own-role"},

@@ -37,17 +37,18 @@ type restored struct {
 }
 
 func snapshotRestoreCmd(c *cli) *cobra.Command {
-	cmd := newCommand("restore FILE [TYPE [KEY]]", cobra.RangeArgs(1, 3),
+	cmd := newCommand("restore FILE|DESTINATION [TYPE [KEY]]", cobra.RangeArgs(1, 3),
 		"Bring back all keys of a snapshot, or those of one type, or one key")
 	cmd.Long = "Bring back all keys of a snapshot, or those of one type, or one key. A restore merges: keys that were created after\n" +
 		"the snapshot stay. Without --overwrite, so do keys that have another state now. The command then names them,\n" +
-		"and exits with 5."
+		"and exits with 5. DESTINATION is the directory or the s3://BUCKET/PREFIX of scheduled backups."
 	var o api.RestoreOptions
 	cmd.Flags().BoolVar(&o.Overwrite, "overwrite", false, "also replace the state of keys that have another one now")
 	cmd.Flags().BoolVar(&o.DryRun, "plan", false, "dry run: name the keys that would be replaced or kept, without changing anything")
 	c.addYesFlag(cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := c.saveSnapshotInput(args[0]); err != nil {
+	addAsOfFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if args[0], err = c.chooseSnapshot(cmd, args[0]); err != nil {
 			return err
 		}
 		// Each pass catches signals only while it runs, so that one ends the question between them.

@@ -21,12 +21,13 @@ import (
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/api"
+	"chainmail/internal/backup/destination"
 	"chainmail/internal/snapshot"
 )
 
 func snapshotCmd(c *cli) *cobra.Command {
 	return newGroup("snapshot", "Back up all keys, and restore them",
-		snapshotSaveCmd(c), snapshotVerifyCmd(c), snapshotRestoreCmd(c), snapshotAbortCmd(c))
+		snapshotSaveCmd(c), snapshotListCmd(c), snapshotVerifyCmd(c), snapshotRestoreCmd(c), snapshotAbortCmd(c))
 }
 
 // content summarizes a snapshot: its header, and the number of keys and bytes of each type.
@@ -93,7 +94,10 @@ func (c *cli) printContent(x *content, aboutBase string) error {
 			fmt.Fprintf(w, ", based on %s, whose keys are %s below", oneLine(x.Base.File), aboutBase)
 		}
 		if x.ClusterVersion != 0 {
-			fmt.Fprintf(w, "\ncluster version %d, saved by Chainmail %s", x.ClusterVersion, oneLine(x.Chainmail))
+			fmt.Fprintf(w, "\ncluster version %d", x.ClusterVersion)
+		}
+		if x.Chainmail != "" {
+			fmt.Fprintf(w, ", saved by Chainmail %s", oneLine(x.Chainmail))
 		}
 		fmt.Fprint(w, "\n\nTYPE\tKEYS\tBYTES\n")
 		for _, t := range x.Types {
@@ -109,6 +113,9 @@ func snapshotSaveCmd(c *cli) *cobra.Command {
 	only := cmd.Flags().StringSlice("type", nil, "only keys of this type; may be repeated")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		s := saveCommand{cli: c, options: snapshot.SaveOptions{ID: coordinator.NewKey(), Chainmail: Version, Only: *only}}
+		if destination.IsURL(args[0]) {
+			return usage("snapshot save writes only files; to back up into a bucket, see docs/operate/backup.md")
+		}
 		isStream := args[0] == stdio
 		if isStream && c.isTerminal {
 			return usage("a snapshot is not text; redirect standard output, or name a file")
@@ -353,13 +360,15 @@ func snapshotAbortCmd(c *cli) *cobra.Command {
 }
 
 func snapshotVerifyCmd(c *cli) *cobra.Command {
-	cmd := newCommand("verify FILE", cobra.ExactArgs(1), "Read a whole snapshot and show what it has")
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if err := c.saveSnapshotInput(args[0]); err != nil {
+	cmd := newCommand("verify FILE|DESTINATION", cobra.ExactArgs(1), "Read a whole snapshot and show what it has")
+	addAsOfFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		path, err := c.chooseSnapshot(cmd, args[0])
+		if err != nil {
 			return err
 		}
 		// Without a cluster, runs and cron jobs stay as they are. That changes no count of keys.
-		x, err := c.verify(args[0], func(_, _ string) bool { return false }, func(snapshot.Key) bool { return true })
+		x, err := c.verify(path, func(_, _ string) bool { return false }, func(snapshot.Key) bool { return true })
 		if err != nil {
 			return err
 		}

@@ -114,6 +114,7 @@ func statusTable(w io.Writer, s api.Status) {
 		fmt.Fprintf(w, "zones\t%s\n", plural.List(zones, ", "))
 	}
 	fmt.Fprintf(w, "replicas\t%d\n", s.Replicas)
+	fmt.Fprintf(w, "backup\t%s\n", describeLastBackup(s.Backup))
 	if s.Newest > s.Cluster {
 		fmt.Fprintf(w, "upgrade\tnot finalized: cluster version %d, newest %d; see cluster upgrade status\n", s.Cluster, s.Newest)
 	}

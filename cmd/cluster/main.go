@@ -11,6 +11,7 @@ import (
 	_ "chainmail/engine/store/postgres" // store.backend can be postgres
 	_ "chainmail/internal/demo"         // adds the command demo
 	"chainmail/server"
+	_ "chainmail/server/s3" // backup.to can be a bucket
 )
 
 func main() {

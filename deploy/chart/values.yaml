@@ -14,6 +14,16 @@ command: cluster
 # The port of the application's own routes (public_addr). Unless it is 0, the Service NAME-public has it.
 publicPort: 0
 
+# Scheduled backups; see docs/operate/backup.md. Without "to", there are none.
+backup:
+  to: "" # s3://BUCKET/PREFIX, or a directory in volumeMounts that all pods share
+  every: 15m
+  full: 24h
+  keep: 30d # "0": forever
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For a role of serviceAccount, append
+  # ?credentials=role to "to" instead.
+  existingSecret: ""
+
 # More configuration; see config.hcl.example. The chart has the blocks server, tls and acl already.
 config: ""
 # More lines of the token file, as "cluster token" prints them. A change needs no restart.

@@ -12,6 +12,7 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/cron"
 	"chainmail/server"
+	_ "chainmail/server/s3" // backup.to can be a bucket
 )
 
 var types = []actor.Registered{

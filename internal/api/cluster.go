@@ -15,6 +15,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/backup"
 	"chainmail/internal/member"
 )
 
@@ -70,6 +71,8 @@ type Status struct {
 	// Conflicts lists the members of other clusters that the queried member has encountered in the
 	// last minute.
 	Conflicts []admin.Conflict `json:"conflicts,omitempty"`
+	// Backup describes the scheduled backups. It is nil if there are none.
+	Backup *admin.BackupStatus `json:"backup,omitempty"`
 }
 
 func (h *clusterHandlers) status(_ context.Context, r *http.Request, _ NoBody) (Status, error) {
@@ -142,6 +145,7 @@ func (h *clusterHandlers) statusNow(ctx context.Context, activity admin.Overview
 			out.Waiting = append(out.Waiting, x.String())
 		}
 	}
+	out.Backup = cmp.Or(backup.StatusOf(activity.Members), member.Of(h.node).Reporter.Backups.Status())
 	out.Problems = problemsOf(facts{Status: out, placement: p, activity: activity,
 		noLeader: noLeader, awaitsVote: h.coord.AwaitsVote()})
 	return out

@@ -60,6 +60,7 @@ func problemsOf(f facts) []StatusProblem {
 	list.addCalls(f)
 	list.addRing(f)
 	list.addPrograms(f)
+	list.addBackups(f)
 	levels := []string{levelBad, levelWarning, levelNotice}
 	slices.SortStableFunc(list, func(a, b StatusProblem) int {
 		return cmp.Compare(slices.Index(levels, a.Level), slices.Index(levels, b.Level))

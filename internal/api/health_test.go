@@ -61,6 +61,12 @@ func TestEachProblemIsListedOnceWithItsRemedy(t *testing.T) {
 		}},
 		{"notice: member d keeps 5 MB of copies", func(f *facts) { f.activity.Members[3].Store.ArchiveBytes = 5e6 }},
 		{"notice: member d keeps 1 MB of copies", func(f *facts) { f.activity.Members[3].Store.ArchiveBytes = 500 }},
+		{"", func(f *facts) { f.Backup = &admin.BackupStatus{Every: time.Hour, Age: 3 * time.Hour} }},
+		{"warning: there is no backup", func(f *facts) { f.Backup = &admin.BackupStatus{Every: time.Hour, Age: 4 * time.Hour} }},
+		{"notice: some voters have no backup.to", func(f *facts) {
+			f.Backup = &admin.BackupStatus{}
+			f.activity.Members[1].Role = "voter"
+		}},
 		{"notice: automatic removals are suspended", func(f *facts) { f.placement.RemovalsSuspended = true }},
 		{"notice: another cluster answers", func(f *facts) { f.Conflicts = []admin.Conflict{{ClusterID: "2"}} }},
 		{"notice: 2 calls failed in the last minute", func(f *facts) { f.activity.Load = []admin.CallInterval{{Failed: 2}} }},

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -29,7 +30,8 @@ type Head struct {
 	// ClusterVersion is that of the cluster while the keys were read, so no page needs a higher one.
 	// Chainmail 0.1.0 did not record it; see PageVersion.
 	ClusterVersion int `json:"cluster_version,omitempty"`
-	// Chainmail is the version of the command that has saved the file. It is only for people.
+	// Chainmail is the version of the command that has saved the file. It is only for people. Scheduled
+	// backups have none.
 	Chainmail string `json:"chainmail,omitempty"`
 }
 
@@ -184,7 +186,7 @@ func readHead(in *blocks) (h Head, _ error) {
 		return h, fmt.Errorf("%w: its format does not fit cluster version %d", ErrDamaged, h.PageVersion())
 	case h.PageVersion() > upgrade.Supported().Newest:
 		return h, fmt.Errorf("%w: it has pages of cluster version %d, and this binary supports %s; "+
-			"use Chainmail %s or later", ErrVersion, h.PageVersion(), upgrade.Supported(), h.Chainmail)
+			"use Chainmail %s or later", ErrVersion, h.PageVersion(), upgrade.Supported(), cmp.Or(h.Chainmail, "of the members"))
 	}
 	return h, nil
 }

@@ -39,6 +39,8 @@ type SaveOptions struct {
 	Only      []string // the types to save, with their logs and outcomes; empty for all
 	Base      *Index   // nil for a full snapshot
 	BaseFile  string   // the name of the base's file, without directory
+
+	Now func() time.Time // the clock for Head.Began and End.Ended; default time.Now
 }
 
 // Saver saves one snapshot of a cluster.
@@ -50,12 +52,16 @@ type Saver struct {
 	Count func(Key)
 
 	base *Index
+	now  func() time.Time
 }
 
 // NewSaver returns a Saver for the cluster with the current placement p. It fails with ErrBaseVersion if the
 // base does not fit the cluster version.
 func NewSaver(p membership.Placement, o SaveOptions) (*Saver, error) {
-	h := Head{ID: o.ID, Began: time.Now().UTC(), Cluster: p.ClusterID, Version: p.Version,
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+	h := Head{ID: o.ID, Began: o.Now().UTC(), Cluster: p.ClusterID, Version: p.Version,
 		SavedTypes: savedTypes(p, o.Only), ClusterVersion: p.Cluster(), Chainmail: o.Chainmail}
 	for _, m := range p.Base {
 		h.Members = append(h.Members, m.ID)
@@ -72,7 +78,7 @@ func NewSaver(p membership.Placement, o SaveOptions) (*Saver, error) {
 	default:
 		h.Base = &Base{ID: base.ID, File: o.BaseFile}
 	}
-	return &Saver{Head: h, base: o.Base}, nil
+	return &Saver{Head: h, base: o.Base, now: o.Now}, nil
 }
 
 // Save reads the cluster, and streams the snapshot to w. It returns the Index of the new file.
@@ -86,7 +92,7 @@ func (s *Saver) Save(ctx context.Context, src Source, running uint64, w io.Write
 	if err := s.copyPages(ctx, src, running, out); err != nil {
 		return nil, err
 	}
-	out.end.Ended = time.Now().UTC()
+	out.end.Ended = s.now().UTC()
 	// The member that has sent the last pages may have lagged behind their owners.
 	p, err := src.CurrentPlacement(ctx)
 	if err != nil {

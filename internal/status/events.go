@@ -136,7 +136,9 @@ func differences(old, p *membership.Placement) (out []string) {
 	if sameStep && old.Stage == membership.StageSwitch && p.Stage == membership.StageCopy {
 		add("change %s copies again: a member that it needs is down, has lost its copies, or has a full disk", p.Running.ID)
 	}
-	if p.Version != old.Version {
+	// Scheduled backups would push all other events out of the list within two days.
+	isForSnapshot := p.Version == old.Version+1 && !slices.Equal(p.Delivery.Snapshots, old.Delivery.Snapshots)
+	if p.Version != old.Version && !isForSnapshot {
 		add("placement %s", p)
 	}
 	// Without a ring, no members count as missing, so the first ring would look like a loss of

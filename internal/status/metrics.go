@@ -117,6 +117,10 @@ var (
 	metricLimit  = gauge("limit", "Limits of this member, under their names in the block limits of config.hcl.", "limit")
 	metricSaving = gauge("memory_saving",
 		"Backpressure for lack of memory: 0 none, 1 new calls are refused, 2 also copies of gained ranges wait.")
+	metricLastBackup = gauge("backup_last_success_timestamp_seconds",
+		"When the newest complete backup began, as Unix time; 0 if there is none. Only with backup.to.")
+	metricBackupInterval = gauge("backup_interval_seconds", "The setting backup.every. Only with backup.to.")
+	metricBackupFailing  = gauge("backup_failing", "1 if the last attempt to save or delete a backup has failed. Only with backup.to.")
 )
 
 // scrapeTimeout bounds how long a scrape waits for the engine.
@@ -152,6 +156,11 @@ func (r *Reporter) Metrics() (out []admin.Metric) {
 	r.actors(put)
 	r.store(put)
 	r.transport(put)
+	if b := r.Backups.Status(); b != nil {
+		put(metricLastBackup, float64(max(b.Last.Unix(), 0)))
+		put(metricBackupInterval, b.Every.Seconds())
+		put(metricBackupFailing, boolValue(b.Error != ""))
+	}
 	for _, m := range r.Caller.Measures.Read() {
 		for outcome, n := range m.Outcomes {
 			put(metricRequests, float64(n), m.Type, m.Method, outcome)

@@ -15,6 +15,7 @@ import (
 	"chainmail/engine/store"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/backup"
 	"chainmail/internal/budget"
 	"chainmail/internal/detector"
 	"chainmail/internal/peer"
@@ -46,6 +47,7 @@ type Config struct {
 	Clock    Clock
 	Caller   *calls.Caller // provides the statistics of calls and the memory usage
 	Host     *host.Host
+	Backups  *backup.Scheduler
 	TLS      *pki.Set                   // nil: without TLS
 	Accounts map[string]*budget.Account // by the names that metrics show
 }

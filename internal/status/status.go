@@ -26,7 +26,7 @@ func (r *Reporter) localStatus(ctx context.Context, _ peer.None) (admin.MemberSt
 	out := admin.MemberStatus{Member: m, Reachable: true, Leader: st.State == "leader",
 		Version: st.Version, Revision: st.Revision, Applied: st.Applied, LastContact: st.LastContact,
 		Uptime: time.Since(r.Began), Seen: r.conditionAges(), Wiped: !st.HasState,
-		Clock: r.Clock.Own(), Overload: r.Caller.Measures.Overload()}
+		Clock: r.Clock.Own(), Overload: r.Caller.Measures.Overload(), Backup: r.Backups.Status()}
 	if what := r.Member.Hangs(); what != "" { // the engine might not answer
 		out.Problem = what + " hangs"
 		return out, nil

@@ -124,4 +124,12 @@ tls {
 acl {
   token_file = "/etc/cluster-acl/tokens"
 }
+{{- if (.Values.backup).to }}
+backup {
+  {{- /* After --reuse-values from an earlier chart, the defaults are missing. */}}
+  {{- range $key, $value := omit .Values.backup "existingSecret" }}
+  {{ $key }} = {{ quote $value }}
+  {{- end }}
+}
+{{- end }}
 {{- end }}

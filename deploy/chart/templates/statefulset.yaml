@@ -80,6 +80,9 @@ spec:
             {{- range .Values.env }}
             - {{ toJson . }}
             {{- end }}
+          {{- with (.Values.backup).existingSecret }}
+          envFrom: [{secretRef: {name: {{ quote . }}}}]
+          {{- end }}
           resources: {{ toJson .Values.resources }}
           # The probes ask only about this member. This one keeps the liveness probe from ending a member
           # that waits for others, which a restart would not help. Hence its threshold.

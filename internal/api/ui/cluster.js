@@ -10,7 +10,10 @@ export function ClusterPage({ overview, isStale }) {
   const mayChange = useAllowed().data?.change_members && !isStale;
   const link = key => html`<${KeyLink} overview=${overview} of=${key} />`;
   return html`
-    ${!isStale && html`<${Health} ...${overview.health}><${OtherProblems} problems=${overview.status.problems?.slice(1) ?? []} /><//>`}
+    ${!isStale && html`<${Health} ...${overview.health}>
+      <${OtherProblems} problems=${overview.status.problems?.slice(1) ?? []} />
+      <${LastBackup} backup=${overview.status.backup} />
+    <//>`}
     ${overview.change && html`<${Change} change=${overview.change} mayChange=${mayChange} />`}
     ${overview.status.cluster_id && html`
       <${Charts} at=${overview.at} load=${overview.load} />
@@ -49,6 +52,11 @@ const OtherProblems = ({ problems }) => problems.length > 0 && html`<details cla
     <span class="status">${p.text}</span>${p.next && html`<small>Next: ${p.next}</small>`}
   </li>`)}</ul>
 </details>`;
+
+/** @param {{backup?: {to: string, last?: string, age_ns: number}}} props */
+const LastBackup = ({ backup }) => backup && html`<p id="backup" class="next" title=${backup.to}>
+  Last backup: ${backup.last ? duration(Math.max(backup.age_ns, 1e9)) + " ago" : "none yet"}
+</p>`;
 
 // colorOf returns the attributes that give an element the color of a member. That depends only on its
 // ID. IDs with consecutive numbers are 55/144 of the range of hues apart, so that any few of them differ much.

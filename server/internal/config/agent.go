@@ -1,6 +1,8 @@
 package config
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"net"
@@ -67,6 +69,7 @@ func (f *File) Agent() (Agent, error) {
 				ClientBytes: int(p.size("limits.client_bytes", f.Limits.ClientBytes)), Memory: p.size("limits.memory", f.Limits.Memory)},
 			Transfer: membership.Limits{Rate: p.size("transfer.rate_limit", f.Transfer.RateLimit), CPUPercent: f.Transfer.CPUPercent},
 			Store:    f.Store.Backend, StoreDSN: f.Store.DSN,
+			Backup: p.backup(f.Backup),
 			TLS: chainmail.TLS{Mode: f.TLS.Mode, CAFile: f.TLS.CAFile, CertFile: f.TLS.CertFile, KeyFile: f.TLS.KeyFile,
 				RevokedFile: f.TLS.RevokedFile, AnyRole: !f.TLS.VerifyRole},
 		},
@@ -241,6 +244,20 @@ func (p *parser) duration(key, value string) time.Duration {
 		p.err = fmt.Errorf("%s is %q; write a duration, for example 5s, 100ms, 2m or 7d", key, value)
 	}
 	return d
+}
+
+// backup parses the block backup. A zero in chainmail.Backup would select the default.
+func (p *parser) backup(f *Backup) chainmail.Backup {
+	b := chainmail.Backup{To: f.To, Every: p.duration("backup.every", f.Every), Full: p.duration("backup.full", f.Full),
+		Keep: cmp.Or(p.duration("backup.keep", f.Keep), -1)}
+	switch {
+	case p.err != nil:
+	case b.Every == 0 || b.Full == 0:
+		p.err = errors.New("backup.every and backup.full must not be 0; to make no backups, leave the block backup out")
+	case f.To == "" && *f != *Default().Backup: // probably an unset variable
+		p.err = errors.New("backup.to is empty, so no backups would be made; name a directory or s3://BUCKET/PREFIX")
+	}
+	return b
 }
 
 // leaves parses leave_on_terminate, and reports whether the member leaves the ring on SIGTERM.

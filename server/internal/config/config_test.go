@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"chainmail"
+	"chainmail/internal/backup"
 )
 
 var update = flag.Bool("update", false, "write config.hcl.example and docs/reference/settings.md, and add to the promised settings")
@@ -94,6 +97,10 @@ func TestRefused(t *testing.T) {
 		{"space after a zone", `zone = "north "`, "remove the space"},
 		{"home", `data_dir = "~/data"`, "only a shell expands"},
 		{"default port", `acl { origins = ["https://app.example:443"] }`, "leave out the default port"},
+		{"backups all the time", `backup { every = "0" }`, "must not be 0"},
+		{"backups too often", "backup {\n to = \"/b\"\n every = \"15ms\"\n}\n", "at least 1s"},
+		{"backups to nowhere", `backup { every = "1h" }`, "backup.to is empty"},
+		{"backups without the import", `backup { to = "s3://bucket" }`, "chainmail/server/s3"},
 		{"no number", `limits { memory = "NaN" }`, "is not a size"},
 		{"expectation without others", "server {\n bootstrap_expect = 3\n}\n", "retry_join is empty"},
 		{"joins itself", "advertise = \"h\"\nserver {\n retry_join = [\"h:8621\"]\n}\n", "holds only this member"},
@@ -242,4 +249,23 @@ func FuzzParse(f *testing.F) {
 			file.Agent()
 		}
 	})
+}
+
+func TestBackupSettings(t *testing.T) {
+	f := Default()
+	want := chainmail.Backup{Every: backup.DefaultEvery, Full: backup.DefaultFull, Keep: backup.DefaultKeep}
+	if a, err := f.Agent(); err != nil || a.Node.Backup != want {
+		t.Errorf("got %+v, %v; want the defaults of package chainmail", a.Node.Backup, err)
+	}
+	f.Backup.To = "/mnt/backups"
+	f.Backup.Keep = "0"
+	if a, err := f.Agent(); err != nil || a.Node.Backup.Keep >= 0 {
+		t.Errorf("got %+v, %v; want backups to be kept forever", a.Node.Backup, err)
+	}
+	f.Backup.To = "s3://key:hunter2@bucket"
+	_, err := f.Agent()
+	f.HideSecrets()
+	if err == nil || strings.Contains(err.Error()+Example(f), "hunter2") {
+		t.Errorf("got the error %v and the setting %s, want both without the secret", err, f.Backup.To)
+	}
 }

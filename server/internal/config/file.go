@@ -33,6 +33,7 @@ type File struct {
 	Membership *Membership `hcl:"membership,block"`
 	Transfer   *Transfer   `hcl:"transfer,block"`
 	Store      *Store      `hcl:"store,block"`
+	Backup     *Backup     `hcl:"backup,block"`
 	TLS        *TLS        `hcl:"tls,block"`
 	ACL        *ACL        `hcl:"acl,block"`
 	Telemetry  *Telemetry  `hcl:"telemetry,block"`
@@ -82,6 +83,14 @@ type Transfer struct {
 type Store struct {
 	Backend string `hcl:"backend,optional"`
 	DSN     string `hcl:"dsn,optional"`
+}
+
+// Backup configures scheduled backups.
+type Backup struct {
+	To    string `hcl:"to,optional"`
+	Every string `hcl:"every,optional"`
+	Full  string `hcl:"full,optional"`
+	Keep  string `hcl:"keep,optional"`
 }
 
 // TLS configures the member's certificate, the CA, and how the certificates of peers are checked.
@@ -145,6 +154,7 @@ func Default() *File {
 		Membership: &Membership{DownAfter: "1s", RemoveDownAfter: "5m", MaxVoters: 5, LeaveOnTerminate: "auto", LeaveTimeout: "0"},
 		Transfer:   &Transfer{RateLimit: "0", CPUPercent: view.DefaultCPUPercent},
 		Store:      &Store{Backend: "pebble"},
+		Backup:     &Backup{Every: "15m", Full: "24h", Keep: "30d"},
 		TLS:        &TLS{VerifyRole: true},
 		ACL:        &ACL{Hosts: []string{}, Origins: []string{}},
 		Telemetry:  &Telemetry{Prometheus: true},

@@ -1,6 +1,10 @@
 package config
 
-import "regexp"
+import (
+	"regexp"
+
+	"chainmail/internal/backup/destination"
+)
 
 // hidden is the placeholder for a redacted password.
 const hidden = "xxxxx"
@@ -21,5 +25,8 @@ var passwords = []struct {
 func (f *File) HideSecrets() {
 	for _, p := range passwords {
 		f.Store.DSN = p.in.ReplaceAllString(f.Store.DSN, p.with)
+	}
+	if destination.MayHaveSecret(f.Backup.To) {
+		f.Backup.To = hidden
 	}
 }

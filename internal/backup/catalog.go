@@ -1,0 +1,188 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"chainmail/internal/backup/destination"
+	"chainmail/internal/snapshot"
+)
+
+// Backup is what a listing tells about a file.
+type Backup struct {
+	Number uint64
+	Base   uint64 // the Number of its base; 0 for a full backup
+	Began  time.Time
+	Bytes  int64
+}
+
+const timeInName = "20060102T150405Z"
+
+var (
+	namePattern    = regexp.MustCompile(`^(\d+)-(\w+)-(?:full|since-(\d+))\.snap$`)
+	clusterPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
+)
+
+// Name returns the name of the file, without its directory.
+func (b Backup) Name() string {
+	kind := "full"
+	if b.Base != 0 {
+		kind = fmt.Sprint("since-", b.Base)
+	}
+	return fmt.Sprintf("%010d-%s-%s.snap", b.Number, b.Began.UTC().Format(timeInName), kind)
+}
+
+// parseName is the inverse of Name. It rejects all other names, whose files are not ours.
+func parseName(name string) (b Backup, ok bool) {
+	parts := namePattern.FindStringSubmatch(name)
+	if parts == nil {
+		return b, false
+	}
+	// After an error, the name that results is another one.
+	b.Number, _ = strconv.ParseUint(parts[1], 10, 64)
+	b.Began, _ = time.Parse(timeInName, parts[2])
+	b.Base, _ = strconv.ParseUint(parts[3], 10, 64)
+	return b, b.Name() == name && b.Base < b.Number
+}
+
+func isBackup(name string) bool {
+	_, ok := parseName(name)
+	return ok
+}
+
+// Catalog has the backups in one directory of a destination.
+type Catalog struct {
+	Dir     string   // the ID of their cluster, or "" if the destination is that directory
+	Backups []Backup // the oldest first
+
+	dest *destination.Destination
+}
+
+// list returns the backups in dir, and its directories that may have those of clusters.
+func list(ctx context.Context, dest *destination.Destination, dir string) (c *Catalog, clusters []string, _ error) {
+	entries, err := dest.List(ctx, dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	c = &Catalog{Dir: dir, dest: dest}
+	for _, e := range entries {
+		if b, ok := parseName(e.Name); ok && !e.IsDir {
+			b.Bytes = e.Bytes
+			c.Backups = append(c.Backups, b)
+		} else if e.IsDir && clusterPattern.MatchString(e.Name) {
+			clusters = append(clusters, e.Name)
+		}
+	}
+	slices.SortFunc(c.Backups, func(a, b Backup) int { return cmp.Compare(a.Number, b.Number) })
+	return c, clusters, nil
+}
+
+// Find returns a catalog for each cluster that has backups in dest, ordered by their newest ones.
+// dest may also be the directory of one cluster.
+func Find(ctx context.Context, dest *destination.Destination) ([]*Catalog, error) {
+	top, clusters, err := list(ctx, dest, "")
+	if err != nil {
+		return nil, err
+	}
+	all := []*Catalog{top}
+	for _, id := range clusters {
+		c, _, err := list(ctx, dest, id)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, c)
+	}
+	all = slices.DeleteFunc(all, func(c *Catalog) bool { return len(c.Backups) == 0 })
+	slices.SortStableFunc(all, func(a, b *Catalog) int { return a.Newest().Began.Compare(b.Newest().Began) })
+	return all, nil
+}
+
+// Location returns where the files are.
+func (c *Catalog) Location() destination.Location { return c.dest.Join(c.Dir) }
+
+// Newest returns the last backup, or the zero Backup if there is none.
+func (c *Catalog) Newest() Backup {
+	if len(c.Backups) == 0 {
+		return Backup{}
+	}
+	return c.Backups[len(c.Backups)-1]
+}
+
+func (c *Catalog) find(number uint64) (Backup, bool) {
+	i, found := slices.BinarySearchFunc(c.Backups, number, func(b Backup, n uint64) int { return cmp.Compare(b.Number, n) })
+	if !found {
+		return Backup{}, false
+	}
+	return c.Backups[i], true
+}
+
+// Chain returns the files that a restore of b needs, from the full backup to b. It fails if one is missing.
+func (c *Catalog) Chain(b Backup) ([]Backup, error) {
+	chain := []Backup{b}
+	for b.Base != 0 {
+		base, found := c.find(b.Base)
+		if !found {
+			return nil, fmt.Errorf("%s needs backup number %d: %w", chain[0].Name(), b.Base, fs.ErrNotExist)
+		}
+		b = base
+		chain = append(chain, b)
+	}
+	slices.Reverse(chain)
+	return chain, nil
+}
+
+// File returns a reader of b's file.
+func (c *Catalog) File(ctx context.Context, b Backup) *destination.File {
+	return c.dest.File(ctx, c.path(b), b.Bytes)
+}
+
+func (c *Catalog) path(b Backup) string { return path.Join(c.Dir, b.Name()) }
+
+// Ended returns when the last key of b was read. It fails if b's header or trailer is damaged, or
+// if a file of its chain is missing.
+func (c *Catalog) Ended(ctx context.Context, b Backup) (time.Time, error) {
+	if _, err := c.Chain(b); err != nil {
+		return time.Time{}, err
+	}
+	info, err := snapshot.Stat(c.File(ctx, b))
+	if err != nil {
+		return time.Time{}, fmt.Errorf("%s: %w", b.Name(), err)
+	}
+	return info.End.Ended, nil
+}
+
+// AsOf returns the newest backup that has no write from after t. Those are the ones that had ended by then.
+func (c *Catalog) AsOf(ctx context.Context, t time.Time) (_ Backup, found bool, _ error) {
+	for _, b := range slices.Backward(c.Backups) {
+		if b.Began.After(t) {
+			continue
+		}
+		// An error is no reason to take an older backup, because the user would lose writes unawares.
+		if ended, err := c.Ended(ctx, b); err != nil || !ended.After(t) {
+			return b, true, err
+		}
+	}
+	return Backup{}, false, nil
+}
+
+// catalogDir is a Catalog as a snapshot.Dir. Its files need not be closed.
+type catalogDir struct {
+	ctx     context.Context
+	catalog *Catalog
+}
+
+func (d catalogDir) Open(name string) (snapshot.File, error) {
+	named, _ := parseName(name)
+	b, found := d.catalog.find(named.Number)
+	if !found || b.Name() != name {
+		return nil, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
+	}
+	return d.catalog.File(d.ctx, b), nil
+}
