@@ -43,6 +43,9 @@ func (s *linkStates) works(l link) bool {
 	return s.cut[l] == 0 && time.Since(s.healedAt[l]) > reconnectDelay && !s.tooSlow(l)
 }
 
+// bothWork reports whether the links between two members work in both directions.
+func (s *linkStates) bothWork(a, b string) bool { return s.works(link{a, b}) && s.works(link{b, a}) }
+
 // tooSlow reports whether a link has too little bandwidth for the largest values.
 func (s *linkStates) tooSlow(l link) bool {
 	return s.slow[l]*time.Duration(s.largest/linkWindow) > maxTransferTime

@@ -275,7 +275,17 @@ func (w *world) clique(have []string, from string, rest []string, need int) bool
 // connected reports whether two members run, with disks that work, and reach each other.
 func (w *world) connected(a, b string) bool {
 	x, y := w.members[w.indexOf(a)], w.members[w.indexOf(b)]
-	return x.serves() && y.serves() && (a == b || w.links.works(link{a, b}) && w.links.works(link{b, a}))
+	return x.serves() && y.serves() && (a == b || w.links.bothWork(a, b) && w.admits(x, b) && w.admits(y, a))
+}
+
+// admits reports whether m accepts the connections of another member. It refuses one that has joined since
+// m was cut off from all members that it knows, because nobody whom it trusts can tell it so (seed 7018).
+func (w *world) admits(m *member, id string) bool {
+	placement := coordinator.Of(m.node).Placement()
+	return slices.ContainsFunc(w.members, func(o *member) bool {
+		_, isKnown := placement.Member(o.id)
+		return isKnown && (o.id == id || o != m && o.up && w.links.bothWork(m.id, o.id))
+	})
 }
 
 // indexOf returns the index of a member in w.members.
