@@ -35,8 +35,6 @@ func actorsLogCmd(c *cli) *cobra.Command {
 		}
 		isBackward := query.Get("backward") == "true" || query.Has("before")
 		switch {
-		case *limit < 0:
-			return usage("--limit is %d; give a number of entries, or 0 for all", *limit)
 		case isBackward && (*follows || query.Has("after") || query.Has("last")):
 			return usage("--follow, --after and --last read forwards; leave them out, or else --backward and --before")
 		case *follows:

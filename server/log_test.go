@@ -78,6 +78,7 @@ func TestLogCommand(t *testing.T) {
 		{posts, exitOK, `^0 \(redacted\)\n1 \\x1b  "\\u001b\[2J\\u009b\\U000e0001"\n2 c  "c "\n3 d  "d "\n4 e  "e"\nthe last`},
 		{posts + "--limit 2 --format ndjson", exitOK, `"value":null,"redacted":true}\n.*"\\u001b\[2J\\u009b\\udb40\\udc01"}\n$`},
 		{posts + "--backward", exitOK, `^4 .*\n3 .*\n2 .*\n1 .*\n0 .*\nthe last`},
+		{posts + "--before=", exitOK, `^4 .*\n3 .*\n2 .*\n1 .*\n0 .*\nthe last`},
 		{posts + "--last 3", exitOK, `^2 .*\n3 .*\n4 .*\nthe last`},
 		{posts + "--last 0", exitOK, `^$`},
 		{posts + "--after " + cursor, exitOK, `^4 .*\nthe last`},

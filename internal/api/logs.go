@@ -13,6 +13,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/logs"
+	"chainmail/rpc"
 )
 
 // maxLogPageBytes ends a page of large entries before its limit.
@@ -73,14 +74,28 @@ func newLogRead(log *host.Log, r *http.Request, cursor string) (logRead, error) 
 }
 
 func (q logRead) entries(ctx context.Context, s calls.Sender, d logs.Direction) iter.Seq2[logs.Entry, error] {
-	var err error
-	if q.cursor == "" && q.last != nil {
-		q.cursor, err = q.log.BeforeLast(ctx, s, q.key, *q.last)
+	if q.cursor != "" || q.last == nil {
+		return q.log.Read(ctx, s, q.key, q.cursor, d)
 	}
-	if err != nil {
-		return func(yield func(logs.Entry, error) bool) { yield(logs.Entry{}, err) }
+	return func(yield func(logs.Entry, error) bool) {
+		cursor, err := q.log.BeforeLast(ctx, s, q.key, *q.last)
+		if err != nil {
+			yield(logs.Entry{}, err)
+			return
+		}
+		isFirst := true
+		for e, err := range q.log.Read(ctx, s, q.key, cursor, d) {
+			// A trim has passed the cursor, which the reader has never had. It wants all that are left.
+			if isFirst && errors.Is(err, rpc.ErrCompacted) {
+				q.log.Read(ctx, s, q.key, "", d)(yield)
+				return
+			}
+			isFirst = false
+			if !yield(e, err) {
+				return
+			}
+		}
 	}
-	return q.log.Read(ctx, s, q.key, q.cursor, d)
 }
 
 // errLogUnavailable replaces the error of a context that has ended while a reader waited for the cluster.
@@ -107,17 +122,17 @@ func (h *actorHandlers) logReadOf(r *http.Request, cursor string) (logRead, erro
 	if log := t.Log(name); log != nil {
 		return newLogRead(log, r, cursor)
 	}
-	return logRead{}, problem("bad-request", "type %s has the logs %q; name one of them as the field", key.Type, names)
+	return logRead{}, problem("bad-request", "type %s has the logs %q; choose one with --field or ?field=", key.Type, names)
 }
 
 func (h *actorHandlers) readLog(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
 	cursor, direction := query.Get("after"), logs.Forward
-	if before := query.Get("before"); before != "" || boolParam(r, "backward", false) {
+	if query.Has("before") || boolParam(r, "backward", false) { // an empty cursor stands for the latest end
 		if cursor != "" || query.Get("last") != "" {
 			return problem("bad-request", "after and last read forwards; leave them out, or else before and backward")
 		}
-		cursor = before
+		cursor = query.Get("before")
 		direction = logs.Backward
 	}
 	q, err := h.logReadOf(r, cursor)
@@ -144,8 +159,9 @@ func (q logRead) page(ctx context.Context, s calls.Sender, d logs.Direction, lim
 			page.Next = page.Entries[n-1].Cursor
 			break
 		}
-		page.Entries = append(page.Entries, makeLogEntry(q.log, e, problemOf))
-		bytes += len(e.Key) + len(e.Value)
+		entry := makeLogEntry(q.log, e, problemOf)
+		page.Entries = append(page.Entries, entry)
+		bytes += len(entry.Key) + len(entry.Value) // JSON may be many times as large as what is stored
 	}
 	return page, nil
 }
@@ -154,7 +170,7 @@ func (q logRead) page(ctx context.Context, s calls.Sender, d logs.Direction, lim
 func (c *Client) ReadLog(ctx context.Context, typ, key string, query url.Values) iter.Seq2[LogEntry, error] {
 	return func(yield func(LogEntry, error) bool) {
 		cursorName := "after"
-		if query.Get("before") != "" || query.Get("backward") == "true" {
+		if query.Has("before") || query.Get("backward") == "true" {
 			cursorName = "before"
 		}
 		for {
