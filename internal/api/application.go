@@ -50,6 +50,15 @@ func ServeMessage[Req, Resp any](
 	serveJSON(b, maxMessageBody(b), w, r, f)
 }
 
+// CheckRouteKey returns an error if the request has no {key}. The actor would refuse it too, but WriteError
+// hides the reason.
+func CheckRouteKey(r *http.Request) error {
+	if r.PathValue("key") == "" {
+		return problem("rejected", "the path has no key; the pattern of the route needs the wildcard {key} or {key...}")
+	}
+	return nil
+}
+
 func servingBudget(r *http.Request) *budget.Budget {
 	b, _ := r.Context().Value(budgetKey{}).(*budget.Budget)
 	return cmp.Or(b, &budget.Process)

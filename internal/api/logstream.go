@@ -11,6 +11,7 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"runtime"
 	"sync"
 	"time"
 	"weak"
@@ -52,18 +53,17 @@ type LogHandler struct {
 	Asker calls.Holder
 	Log   *host.Log
 
-	events    logEvents
-	shutdowns sync.Map // of *http.Server to a context that ends when it shuts down
+	events logEvents
 }
 
 func (h *LogHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	if server, ok := ctx.Value(http.ServerContextKey).(*http.Server); ok {
-		defer context.AfterFunc(h.untilShutdown(server), cancel)() // Shutdown would wait for the stream
+		defer context.AfterFunc(untilShutdown(server), cancel)() // Shutdown would wait for the stream
 	}
 	q, err := newLogRead(h.Log, r, followerCursor(r))
-	if err == nil {
+	if err = cmp.Or(CheckRouteKey(r), err); err == nil {
 		s := newStream(cmp.Or(BudgetOf(h.Asker), servingBudget(r)), calls.Of(h.Asker), w)
 		err = s.writeEvents(r, publicProblem, h.events.follow(ctx, s, q, publicProblem))
 	}
@@ -72,14 +72,21 @@ func (h *LogHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// untilShutdown registers one hook with each server, because a hook cannot be removed.
-func (h *LogHandler) untilShutdown(server *http.Server) context.Context {
+// shutdowns maps a weak pointer to an http.Server to the result of untilShutdown. It is not part of a
+// LogHandler, because an application may make one for each request.
+var shutdowns sync.Map
+
+// untilShutdown returns a context that ends when a server shuts down. It registers one hook with each
+// server, because a hook cannot be removed.
+func untilShutdown(server *http.Server) context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
-	stored, isKnown := h.shutdowns.LoadOrStore(server, ctx)
+	key := weak.Make(server)
+	stored, isKnown := shutdowns.LoadOrStore(key, ctx)
 	if isKnown {
 		cancel()
 	} else {
 		server.RegisterOnShutdown(cancel)
+		runtime.AddCleanup(server, shutdowns.Delete, any(key))
 	}
 	return stored.(context.Context)
 }

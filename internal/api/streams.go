@@ -38,12 +38,26 @@ func (l *longRequests) sendEvents(s *stream, r *http.Request, events iter.Seq2[e
 	})
 }
 
+// canFlush reports whether http.ResponseController finds a way to flush w. Trying would send the status.
+func canFlush(w http.ResponseWriter) bool {
+	switch w := w.(type) {
+	case http.Flusher, interface{ FlushError() error }:
+		return true
+	case interface{ Unwrap() http.ResponseWriter }:
+		return canFlush(w.Unwrap())
+	}
+	return false
+}
+
 // writeEvents writes the events, and ends the stream. An error before the first event is returned,
 // and becomes an ordinary error response. A later error is converted by explain, and sent as a final
 // event of type "problem".
 func (s *stream) writeEvents(r *http.Request, explain func(error) *Problem, events iter.Seq2[event, error]) error {
 	defer s.reset()
 	w := s.ResponseWriter
+	if !canFlush(w) { // the stream would end after its first event, and a browser would reconnect without an error
+		return problem("internal", "the response cannot be flushed; give the ResponseWriter of each middleware a method Unwrap")
+	}
 	out := &eventWriter{w: w}
 	defer out.close()
 	began := false

@@ -9,7 +9,9 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -62,6 +64,16 @@ type site struct {
 	client *http.Client
 }
 
+// afterCallKey is the key in a context for a function that runs after each call with that context.
+type afterCallKey struct{}
+
+func runAfterCall(ctx context.Context, _ rpc.Message, next func(context.Context) error) error {
+	if f, ok := ctx.Value(afterCallKey{}).(func()); ok {
+		defer f()
+	}
+	return next(ctx)
+}
+
 func runSite(t *testing.T, members int, f func(*testing.T, site)) {
 	refuse := func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
 		if m.Method == "watch" && m.Key == "secret" {
@@ -71,7 +83,10 @@ func runSite(t *testing.T, members int, f func(*testing.T, site)) {
 	}
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: members, Replicas: min(members, 3), Types: []actor.Registered{diaries},
-			Config: func(_ int, c *chainmail.Config) { c.Incoming = []rpc.Interceptor{refuse} }})
+			Config: func(_ int, c *chainmail.Config) {
+				c.Incoming = []rpc.Interceptor{refuse}
+				c.Outgoing = []rpc.Interceptor{runAfterCall}
+			}})
 		mux, host := http.NewServeMux(), chainmailtest.NewNetwork(t).Host("web")
 		for i := range members {
 			mux.Handle(fmt.Sprintf("GET /%d/{key}", i), httpapi.Log(c.Node(i), notes))
@@ -222,6 +237,57 @@ func TestLogResumesAtAnyMember(t *testing.T) {
 	})
 }
 
+// The first read finds the cursor before the last entries, and a trim passes it before the second.
+func TestLastEntriesOfALogThatIsBeingTrimmed(t *testing.T) {
+	runSite(t, 1, func(t *testing.T, s site) {
+		s.edit("a", "b", "c")
+		ctx := context.WithValue(t.Context(), afterCallKey{}, sync.OnceFunc(func() { s.edit("TRIM") }))
+		w, api := httptest.NewRecorder(), httpapi.New(s.Node(0), httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Read }})
+		defer api.Close()
+		api.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/v1/logs/diary/d?last=2", nil))
+		if got := w.Body.String(); strings.Count(got, `"value"`) != 1 || !strings.Contains(got, `"value":"c"`) {
+			t.Errorf("got %s, want only the entry c", got)
+		}
+	})
+}
+
+func TestMistakesInRoutesAreExplained(t *testing.T) {
+	runSite(t, 1, func(t *testing.T, s site) {
+		for _, x := range []struct {
+			pattern string
+			handler http.Handler
+			status  int
+			want    string
+		}{
+			{"/{id}", httpapi.Log(s, notes), http.StatusUnprocessableEntity, "needs the wildcard {key}"},
+			{"/{id}", httpapi.Method(s, edit), http.StatusUnprocessableEntity, "needs the wildcard {key}"},
+			{"/{key}", httpapi.Log(s, notes), http.StatusInternalServerError, "a method Unwrap"},
+		} {
+			mux, w := http.NewServeMux(), httptest.NewRecorder()
+			mux.Handle(x.pattern, x.handler)
+			withoutFlush := struct{ http.ResponseWriter }{w}
+			mux.ServeHTTP(withoutFlush, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/d", strings.NewReader("[]")))
+			if w.Code != x.status || !strings.Contains(w.Body.String(), x.want) {
+				t.Errorf("got %d %s, want %d with %q", w.Code, w.Body, x.status, x.want)
+			}
+		}
+	})
+}
+
+// A server keeps its hooks for good, so one for each request would be a leak.
+func TestLogHandlersShareTheShutdownHook(t *testing.T) {
+	runSite(t, 1, func(t *testing.T, s site) {
+		server := new(http.Server)
+		ctx := context.WithValue(t.Context(), http.ServerContextKey, server)
+		for range 3 {
+			httpapi.Log(s, notes).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodHead, "/", nil))
+		}
+		if got := reflect.ValueOf(server).Elem().FieldByName("onShutdown").Len(); got != 1 {
+			t.Errorf("got %d hooks, want 1", got)
+		}
+	})
+}
+
 func TestLogEncodesAnEntryOnceForItsFollowers(t *testing.T) {
 	runSite(t, 1, func(t *testing.T, s site) {
 		followers := make([]*follower, testenv.ByTier(100, 100, 1000))
@@ -245,6 +311,8 @@ type stalledWriter struct {
 	http.ResponseWriter
 	ctx context.Context
 }
+
+func (w stalledWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (w stalledWriter) Write([]byte) (int, error) {
 	<-w.ctx.Done()

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 
@@ -27,7 +28,7 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 	}
 	call := func(r *http.Request, message schema.Unchecked) (json.RawMessage, error) {
 		idempotencyKey, err := api.IdempotencyKey(r)
-		if err != nil {
+		if err := cmp.Or(api.CheckRouteKey(r), err); err != nil {
 			return nil, err
 		}
 		c := method.Call(r.PathValue("key"), message.RawMessage)
