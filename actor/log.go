@@ -50,14 +50,11 @@ func (l *Log[T]) First() uint64 { return host.Read(&l.container).LogBounds().Fir
 // Next returns the offset that the next entry will get.
 func (l *Log[T]) Next() uint64 { return host.Read(&l.container).LogBounds().Next }
 
-// Cursor returns the cursor of the latest entry, or "" before the first. A follower that begins there gets exactly
-// the entries that were appended after this state.
+// Cursor returns the cursor of the latest entry, or one that precedes the first if there has been none. A follower
+// that begins there gets exactly the entries that were appended after this state.
 func (l *Log[T]) Cursor() string {
 	b := host.Read(&l.container).LogBounds()
-	if b.Next == 0 {
-		return ""
-	}
-	return logs.Cursor(b.Generation, b.Next-1)
+	return logs.Cursor(b.Generation, b.Next-1) // it wraps for an empty log
 }
 
 // Trim removes the entries before an offset. A segment is deleted when all its entries are trimmed, so up to

@@ -96,7 +96,9 @@ func drawChatEdit(r *rand.Rand) chatEdit {
 
 func (c *chat) model() chatModel {
 	m := c.Model
-	m.Generation = generationOf(c.Posts.Cursor())
+	if c.Posts.Next() > 0 {
+		m.Generation = generationOf(c.Posts.Cursor())
+	}
 	return m
 }
 

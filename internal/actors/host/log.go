@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -58,6 +59,20 @@ func (d *Type) FindLog(selector func(state any) any) LogRef {
 
 func hasLog(fields []field) bool {
 	return slices.ContainsFunc(fields, func(f field) bool { return f.isLog })
+}
+
+// readerPages returns the pages from which a reader loads a state. It has only the bounds of a log, but
+// Migrate may trim or redact that.
+func (d *Type) readerPages(pages map[string][]byte) protocol.Pages {
+	if hasLog(d.plan) && d.IsOld(pages) {
+		pages = maps.Clone(pages)
+		for _, f := range d.plan {
+			if f.isLog {
+				pages[logs.PagePrefix(f.name)] = logs.HeadWithoutEntries()
+			}
+		}
+	}
+	return protocol.PagesFrom(pages)
 }
 
 // Logs returns the logs of the type that no tag hides.
@@ -236,7 +251,7 @@ func AppendToLog[T any](ctx context.Context, c *Container[LogKey, T], key string
 		if err := l.AppendEntry(e, key, data, now); err != nil || l.Generation != 0 {
 			return err
 		}
-		l.BeginGeneration(e.Next, now)
+		l.BeginGeneration(e, now)
 		// The core deletes an expired key by itself, unless it has the page of a fencing token. That would leave the
 		// segments behind. The type's settings cannot prevent it, because the owner's program may lack the log.
 		return t.mutate("Append", t.onSuccess(func() []protocol.Change { return []protocol.Change{kinds.TokenChange(t.lastToken())} }))

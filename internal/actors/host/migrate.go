@@ -136,7 +136,7 @@ func (d *Type) anyKey() protocol.Key { return protocol.Key{Type: d.Name, Name: "
 
 // migratedPages returns a copy of pages, migrated to the current schema version.
 func (d *Type) migratedPages(pages map[string][]byte) (map[string][]byte, error) {
-	_, changes, err := d.loadAndMigrate(d.anyKey(), protocol.PagesFrom(pages))
+	_, changes, err := d.loadAndMigrate(d.anyKey(), d.readerPages(pages))
 	pages = maps.Clone(pages)
 	for _, ch := range changes {
 		pages[ch.Name] = ch.Data
@@ -299,7 +299,7 @@ func (s *state) isEmpty() bool {
 
 // Read decodes a state from its pages, and migrates it if it has an earlier schema version.
 func (d *Type) Read(pages map[string][]byte) (any, error) {
-	s, _, err := d.loadAndMigrate(d.anyKey(), protocol.PagesFrom(pages))
+	s, _, err := d.loadAndMigrate(d.anyKey(), d.readerPages(pages))
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@
 //     replaces whatever has that name. So an offset of a generation never has two different entries.
 //  3. Drops and redactions are sweeps: the key sends one message to the newest segment, where it queues behind
 //     any store, and each reply sends it to the one before. So all pending work is in the key's outbox, where
-//     an operator cannot discard it while the key has a log.
+//     an operator cannot discard it while the key has a log. A segment that waits for a store is dropped separately.
 //  4. A drop is a hint. The segment stays if the key lists it, because the log may have been restored or
 //     created again since.
 //  5. A restore writes keys first, while delivery is paused. A segment then accepts its saved pages only if its

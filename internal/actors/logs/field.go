@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"math"
 	"slices"
 
 	"chainmail/engine/protocol"
@@ -58,6 +59,9 @@ type fieldHead struct {
 	// checked before that. If the core refused a write that has passed this check, its message would be tried for ever.
 	Reserved []byte `json:"Reserved,omitempty"`
 }
+
+// HeadWithoutEntries returns a head with which Trim and Redact need no other page than the bounds.
+func HeadWithoutEntries() []byte { return encode(&fieldHead{TailFirst: math.MaxUint64}) }
 
 // Bounds is what everybody who sees a state knows about its log.
 type Bounds struct {
@@ -118,12 +122,17 @@ func (f *Field) Save() error {
 	return nil
 }
 
-// BeginGeneration makes all cursors invalid, as part of the write with the given stamp.
-func (f *Field) BeginGeneration(write protocol.Stamp, now int64) {
-	// Nothing outlives a delete to count generations. Milliseconds sort them, and the stamp tells those
-	// of one millisecond apart.
-	const stampBits = 20
-	f.Generation = uint64(now/1e6)<<stampBits | uint64(crc32.ChecksumIEEE([]byte(write.String())))>>(32-stampBits)
+// BeginGeneration makes all cursors invalid, as part of the write of e.
+func (f *Field) BeginGeneration(e *protocol.Execute, now int64) {
+	// Nothing outlives a delete to count generations. Milliseconds sort them, and a hash tells those of one
+	// millisecond apart. Other keys and fields may have the same stamp, and their cursors must not fit.
+	const hashBits = 20
+	hash := crc32.ChecksumIEEE(fmt.Appendln(nil, e.Key.Type, e.Key.Name, f.name, e.Next))
+	f.setGeneration(uint64(now/1e6)<<hashBits | uint64(hash)>>(32-hashBits))
+}
+
+func (f *Field) setGeneration(generation uint64) {
+	f.Generation = generation
 	f.SealTag = "" // the tail still has these entries, and sends them to a new segment
 	f.pages.SetPage(f.name+protocol.LogGenerationSuffix, binary.BigEndian.AppendUint64(nil, f.Generation))
 }

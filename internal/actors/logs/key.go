@@ -96,7 +96,7 @@ func Maintain(e *protocol.Execute, changes []protocol.Change, now func() due.Wal
 	for _, name := range fields {
 		before, after := Open(newWrite(e, nil), name), Open(w, name)
 		if isRestored && after.Generation != 0 {
-			after.BeginGeneration(e.Next, int64(now()))
+			after.BeginGeneration(e, int64(now()))
 		}
 		w.seal(after)
 		// The calls of the key report a page that cannot be decoded. It must not fail a delete or a restore.
@@ -194,6 +194,11 @@ func (w *write) dropUnlisted(before, after *Field) {
 	first, next := before.segmentNumbers()
 	keptFirst, keptNext := after.segmentNumbers()
 	for _, r := range [...][2]uint64{{first, min(next, keptFirst)}, {max(first, keptNext), next}} {
+		if before.SealTag != "" && r[0] < r[1] && r[1] == next {
+			// The store may be waiting for disk space, which only the drops of the other segments can free.
+			r[1]--
+			w.sendSweep(dropMethod, before.name, r[1], sweep{Last: r[1]})
+		}
 		if r[0] < r[1] {
 			w.sendSweep(dropMethod, before.name, r[1]-1, sweep{Last: r[0]})
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -265,9 +266,22 @@ func TestReadFromAnyCursor(t *testing.T) {
 			_, err := take(1, s.posts.Read(s.ctx(), s, "a", cursor))
 			wantError(t, err, rpc.ErrRejected)
 		}
-		_, err := take(1, s.posts.Backward(s.ctx(), s, "a", logs.Cursor(1, 1<<64-1))) // only a follower gets this one
-		wantError(t, err, rpc.ErrRejected)
-		_, err = take(1, s.posts.Read(s.ctx(), s, "b", all[0].Cursor))
+		_, err := take(1, s.posts.Read(s.ctx(), s, "b", all[0].Cursor))
+		wantError(t, err, rpc.ErrCompacted)
+	})
+}
+
+// Unlike "", the cursor of a state without entries does not let a reader skip those that were trimmed since.
+func TestCursorOfAnEmptyLog(t *testing.T) {
+	inScene(t, func(t *testing.T, s *scene) {
+		cursor := new(room).Posts.Cursor()
+		s.do("a", appending(0, 2, 0))
+		after, before := must(take(-1, s.posts.Read(s.ctx(), s, "a", cursor))), must(take(-1, s.posts.Backward(s.ctx(), s, "a", cursor)))
+		if len(after) != 2 || len(before) != 0 {
+			t.Errorf("got %d entries after it and %d before, want 2 and none", len(after), len(before))
+		}
+		s.do("a", func(_ context.Context, r *room) error { r.Posts.Trim(1); return nil })
+		_, err := take(1, s.posts.Follow(s.ctx(), s, "a", cursor))
 		wantError(t, err, rpc.ErrCompacted)
 	})
 }
@@ -385,6 +399,45 @@ func TestSegmentsEndWithTheirLog(t *testing.T) {
 				t.Errorf("%s: got the key %s, want none", key, x.Key)
 			}
 		}
+	})
+}
+
+// disk is a machine.Disk that can be full.
+type disk struct{ isFull atomic.Bool }
+
+func (*disk) Write(_ string, write func() error) error { return write() }
+
+func (d *disk) Space() (free, capacity uint64) {
+	if d.isFull.Load() {
+		return 1 << 20, 4 << 30
+	}
+	return 4 << 30, 4 << 30
+}
+
+// A log that fills the disks is likely to have a store in flight, which then waits for space.
+func TestDeleteFreesAFullDisk(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var d disk
+		s := newScene(t, actor.Options[room]{}).start(chainmailtest.Options{Members: 1, Durable: true,
+			Config: func(_ int, c *chainmail.Config) { machine.Of(c).Disk = &d }})
+		s.fill("a", 0, 2, logs.SegmentBytes)
+		s.Skip(0)
+		s.pause()
+		s.do("a", appending(2, 1, 40_000))
+		d.isFull.Store(true)
+		time.Sleep(3 * time.Second)
+		s.resume()
+		wantError(t, s.try("a", appending(3, 1, 0)), rpc.ErrOverloaded)
+		s.do("a", deleting)
+		time.Sleep(3 * time.Second)
+		s.pause()
+		d.isFull.Store(false) // a snapshot needs space
+		time.Sleep(3 * time.Second)
+		if n := countText(s.save(), "<odd 1>"); n > 0 {
+			t.Errorf("got %d copies of a post, want that its segment was dropped while the disk was full", n)
+		}
+		s.resume()
+		s.wantSegments()
 	})
 }
 
@@ -748,6 +801,19 @@ func TestOtherPrograms(t *testing.T) {
 			t.Errorf("got %d segments after Migrate has removed the log, want none", n)
 		}
 	})
+}
+
+// Watchers and listings run Migrate too, although they have only the bounds of a log.
+func TestMigrateChangesAWatchedLog(t *testing.T) {
+	rooms := actor.NewType("room", actor.Options[room]{SchemaVersion: 1, Migrate: func(_ *actor.PreviousState, r *room) error {
+		r.Posts.Trim(7)
+		return errors.Join(r.Posts.Redact(8), r.Posts.RedactKey("even"))
+	}})
+	pages := logs.PagesOfLongLog("Posts", 1<<20)
+	maps.DeleteFunc(pages, func(name string, _ []byte) bool { return protocol.IsInternal(name) })
+	if got := must(host.TypeOf(rooms).Read(pages)).(*room).Posts.First(); got != 7 {
+		t.Errorf("got the first offset %d, want 7", got)
+	}
 }
 
 func TestInvalidDefinitions(t *testing.T) {

@@ -16,11 +16,13 @@ import (
 	"chainmail/internal/test/formats"
 )
 
+const testGeneration = 0x0e8d4a51000b930e
+
 // PagesOfLongLog returns the state of a key whose log lists full segments with the given total size.
 func PagesOfLongLog(field string, bytes int64) map[string][]byte {
 	w := newWrite(new(protocol.Execute), nil)
 	f := Open(w, field)
-	f.BeginGeneration(protocol.Stamp{}, 1e18)
+	f.setGeneration(testGeneration)
 	for ; f.Bytes < bytes; f.Bytes += SegmentBytes {
 		f.Next += 2000
 		f.Segments.Append(Segment{End: f.Next, Bytes: SegmentBytes, Generation: f.Generation})
@@ -50,7 +52,7 @@ func (k *key) append(t *testing.T, values ...string) {
 	w := newWrite(e, nil)
 	f := Open(w, "L")
 	if f.Generation == 0 {
-		f.BeginGeneration(protocol.Stamp{Seq: 1}, 1e18)
+		f.setGeneration(testGeneration)
 	}
 	for _, v := range values {
 		if err := f.AppendEntry(e, "a", []byte(v), 1e18); err != nil {
@@ -91,6 +93,21 @@ func TestStoreReplacesUnlistedEntries(t *testing.T) {
 				t.Errorf("with %d listed entries: got %d in the segment, want %d, and no lost one", listed, len(got), listed+2)
 			}
 		}
+	}
+}
+
+// The cursor of one log must not fit another, even if both have begun at the same time and with the same stamp.
+func TestLogsHaveDifferentGenerations(t *testing.T) {
+	generations := map[uint64]bool{}
+	all := [][3]string{{"t", "k", "L"}, {"u", "k", "L"}, {"t", "l", "L"}, {"t", "k", "M"}}
+	for _, names := range all {
+		e := &protocol.Execute{Request: protocol.Request{Key: protocol.Key{Type: names[0], Name: names[1]}}}
+		f := Open(newWrite(e, nil), names[2])
+		f.BeginGeneration(e, 1e18)
+		generations[f.Generation] = true
+	}
+	if len(generations) != len(all) {
+		t.Errorf("got %d generations for the logs %v, want one for each", len(generations), all)
 	}
 }
 

@@ -126,8 +126,8 @@ type Entry struct {
 
 const cursorFormat = "%016x-%016x"
 
-// beforeFirst is the offset in the cursor of a follower that waits for offset 0. Its generation is 0 if
-// the log does not exist yet.
+// beforeFirst is the offset in the cursor that precedes offset 0. Its generation is 0 if the log does
+// not exist yet.
 const beforeFirst = math.MaxUint64
 
 // Cursor returns the cursor of an entry.
@@ -149,12 +149,11 @@ func (r *Reader) AtCursor(ctx context.Context, cursor string, d Direction) iter.
 		return r.Entries(ctx, q, d)
 	}
 	_, _ = fmt.Sscanf(cursor, cursorFormat, &q.Generation, &q.Offset) // the comparison finds all errors
-	isEntry := q.Generation != 0 && q.Offset != beforeFirst
-	if cursor != Cursor(q.Generation, q.Offset) || !isEntry && (q.Offset != beforeFirst || d == Backward) {
+	if cursor != Cursor(q.Generation, q.Offset) || q.Generation == 0 && q.Offset != beforeFirst {
 		err := r.fail(rpc.ErrRejected, "%.64q is not a cursor; pass that of an entry, or none", cursor)
 		return func(yield func(Entry, error) bool) { yield(Entry{}, err) }
 	}
-	if d != Backward {
+	if d != Backward || q.Offset == beforeFirst {
 		q.Offset++
 	}
 	return r.Entries(ctx, q, d)
