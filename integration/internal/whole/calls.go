@@ -261,6 +261,7 @@ func (c *caller) checkLimits(what string, m *member, typ, key string, want expec
 		c.w.found.add("rejected", "%s %s/%s from %s is a right call, fits all limits and was rejected: %v", what, typ, key, m.id, err)
 	case isDiskFull(err): // see checkProgress
 	case overloaded && c.w.hasFaultyDisk(m): // its workers wait for the disk, so its inbox fills with calls that have ended
+	case c.w.script.hasTinyMemory() && isPlacementBacklog(err): // that account holds 2 KB, also of the replicas' messages
 	case c.w.script.Timers && isBacklogged(err) && want.sent.others > 0: // each of the others takes timerJob
 	case overloaded && want.sizeError != rpc.ErrOverloaded && !c.w.limitModel.full(typ, want.sent):
 		c.w.found.add("overloaded", "%s %s/%s from %s fits all limits and was refused, "+

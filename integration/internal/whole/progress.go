@@ -171,6 +171,11 @@ func isBacklogged(err error) bool {
 	return errors.Is(err, rpc.ErrOverloaded) && strings.Contains(err.Error(), "before their deadlines")
 }
 
+// isPlacementBacklog reports whether a call was refused because too much waits for a member's next placement.
+func isPlacementBacklog(err error) bool {
+	return errors.Is(err, rpc.ErrOverloaded) && strings.Contains(err.Error(), "waiting for placement")
+}
+
 // isRefusedRetry reports whether a limit has refused the automatic retry of a call. The error's
 // class is then ErrUnknownOutcome, because the first attempt may have taken effect.
 func isRefusedRetry(err error) bool {

@@ -198,13 +198,16 @@ func (w *world) configure(i int, m *member, c *chainmail.Config) {
 		c.Store = chainmail.StorePebble
 		machine.Of(c).Disk = m.disk
 	}
-	if s.Seed%2 == 1 {
+	if s.hasTinyMemory() {
 		machine.Of(c).Memory = testenv.TinyMemory{}
 	}
 	skew := s.Clocks[i%len(s.Clocks)]
 	skew.Offset += m.clockShift
 	machine.Of(c).Clock = clock{skew, w, i}
 }
+
+// hasTinyMemory reports whether each account of a member's memory holds only a few messages or keys.
+func (s *Script) hasTinyMemory() bool { return s.Seed%2 == 1 }
 
 // clock is a member's clock, which has drifted since the world began.
 type clock struct {
