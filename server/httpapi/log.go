@@ -14,9 +14,10 @@ import (
 //	mux.Handle("GET /rooms/{key}/posts", httpapi.Log(node, Posts))
 //
 // The data of a message is an actor.LogEntry as JSON, and its ID is the cursor. The value is null if the
-// entry is redacted, or cannot be decoded; the latter has a field error. The stream begins after the
-// cursor in the header Last-Event-ID, or else in ?after=. Without one, it begins with the ?last=N latest
-// entries, or else with the oldest. So a browser's EventSource resumes at any member. The other events are:
+// entry is redacted. It is also null, beside a field error, if it cannot be decoded or has no JSON form. The
+// stream begins after the cursor in the header Last-Event-ID, or else in ?after=. Without one, it begins with
+// the ?last=N latest entries, or else with the oldest. So a browser's EventSource resumes at any member. The
+// other events are:
 //
 //   - progress, at the beginning and about every 5 s while nothing happens. Its ID is a cursor too.
 //   - reset, if the cursor is no longer valid. The stream continues as if it had begun without one.

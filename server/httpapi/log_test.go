@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -31,6 +32,9 @@ var notesEncoded atomic.Int64
 
 func (n note) MarshalJSON() ([]byte, error) {
 	notesEncoded.Add(1)
+	if n.Text == "NaN" {
+		return json.Marshal(math.NaN())
+	}
 	return json.Marshal(n.Text)
 }
 
@@ -196,6 +200,8 @@ func TestLogNeverSkipsSilently(t *testing.T) {
 		f.gets("reset:compacted", "f")
 		s.edit("DELETE", "g")
 		f.gets("reset:compacted", "g")
+		s.edit("NaN", "h") // has no JSON form
+		f.gets("", "h")
 
 		f.connect("/0/secret", http.StatusUnprocessableEntity)
 		f.connect("/0/d?last=-1", http.StatusBadRequest)

@@ -130,7 +130,8 @@ func (l *Log) Decode(e logs.Entry, v any) error {
 	return nil
 }
 
-// JSON renders the value of an entry as ShowFields would. That of a redacted one is null.
+// JSON returns the value of an entry as JSON. That of a redacted one is null. If the value has no JSON form, as with a
+// NaN, only the error shows it, because readers expect the log's type.
 func (l *Log) JSON(e logs.Entry) (json.RawMessage, error) {
 	if e.Redacted {
 		return json.RawMessage("null"), nil
@@ -139,7 +140,12 @@ func (l *Log) JSON(e logs.Entry) (json.RawMessage, error) {
 	if err := l.Decode(e, v.Interface()); err != nil {
 		return nil, err
 	}
-	return codec.Show(v), nil
+	text, err := codec.MarshalJSON(v.Interface())
+	if err != nil {
+		return nil, &rpc.Error{Class: rpc.ErrFailed, Type: l.d.Name, Key: "*", Method: "watch",
+			Text: fmt.Sprintf("offset %d of log %s has no JSON form: %.1024s", e.Offset, l.field.name, codec.Show(v))}
+	}
+	return text, nil
 }
 
 // newSegmentType returns the type whose keys are the segments of the logs of another. Package logs runs all its methods.
