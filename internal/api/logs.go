@@ -63,6 +63,10 @@ type logRead struct {
 // newLogRead returns the read that r asks for with {key} and ?last=.
 func newLogRead(log *host.Log, r *http.Request, cursor string) (logRead, error) {
 	q := logRead{log: log, key: r.PathValue("key"), cursor: cursor}
+	// An application's route hides the texts of the reader's errors.
+	if _, err := logs.ParseCursor(cursor); err != nil {
+		return q, problem("rejected", "%s", err)
+	}
 	if text := r.URL.Query().Get("last"); text != "" {
 		last, err := strconv.ParseUint(text, 10, 64)
 		if err != nil {

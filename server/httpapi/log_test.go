@@ -260,19 +260,20 @@ func TestLastEntriesOfALogThatIsBeingTrimmed(t *testing.T) {
 func TestMistakesInRoutesAreExplained(t *testing.T) {
 	runSite(t, 1, func(t *testing.T, s site) {
 		for _, x := range []struct {
-			pattern string
-			handler http.Handler
-			status  int
-			want    string
+			pattern, url string
+			handler      http.Handler
+			status       int
+			want         string
 		}{
-			{"/{id}", httpapi.Log(s, notes), http.StatusUnprocessableEntity, "needs the wildcard {key}"},
-			{"/{id}", httpapi.Method(s, edit), http.StatusUnprocessableEntity, "needs the wildcard {key}"},
-			{"/{key}", httpapi.Log(s, notes), http.StatusInternalServerError, "a method Unwrap"},
+			{"/{id}", "/d", httpapi.Log(s, notes), http.StatusUnprocessableEntity, "needs the wildcard {key}"},
+			{"/{id}", "/d", httpapi.Method(s, edit), http.StatusUnprocessableEntity, "needs the wildcard {key}"},
+			{"/{key}", "/d", httpapi.Log(s, notes), http.StatusInternalServerError, "a method Unwrap"},
+			{"/{key}", "/d?after=17", httpapi.Log(s, notes), http.StatusUnprocessableEntity, "is not a cursor"},
 		} {
 			mux, w := http.NewServeMux(), httptest.NewRecorder()
 			mux.Handle(x.pattern, x.handler)
 			withoutFlush := struct{ http.ResponseWriter }{w}
-			mux.ServeHTTP(withoutFlush, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/d", strings.NewReader("[]")))
+			mux.ServeHTTP(withoutFlush, httptest.NewRequestWithContext(t.Context(), http.MethodPost, x.url, strings.NewReader("[]")))
 			if w.Code != x.status || !strings.Contains(w.Body.String(), x.want) {
 				t.Errorf("got %d %s, want %d with %q", w.Code, w.Body, x.status, x.want)
 			}

@@ -133,6 +133,19 @@ const beforeFirst = math.MaxUint64
 // Cursor returns the cursor of an entry.
 func Cursor(generation, offset uint64) string { return fmt.Sprintf(cursorFormat, generation, offset) }
 
+// ParseCursor returns the request that begins at a cursor. The cursor "" stands for the end at which a read begins.
+func ParseCursor(cursor string) (Request, error) {
+	q := Request{IsAtEdge: cursor == ""}
+	if q.IsAtEdge {
+		return q, nil
+	}
+	_, _ = fmt.Sscanf(cursor, cursorFormat, &q.Generation, &q.Offset) // the comparison finds all errors
+	if cursor != Cursor(q.Generation, q.Offset) || q.Generation == 0 && q.Offset != beforeFirst {
+		return q, fmt.Errorf("%.64q is not a cursor; pass that of an entry, or none", cursor)
+	}
+	return q, nil
+}
+
 // Reader reads one actor.Log.
 type Reader struct {
 	Key    protocol.Key
@@ -141,19 +154,13 @@ type Reader struct {
 	Own    Pages // of the running handler, if it reads its own log; otherwise nil
 }
 
-// AtCursor yields the entries after or before a cursor; see Entries. The cursor "" stands for the end
-// at which the direction begins.
+// AtCursor yields the entries after or before a cursor; see Entries and ParseCursor.
 func (r *Reader) AtCursor(ctx context.Context, cursor string, d Direction) iter.Seq2[Entry, error] {
-	q := Request{IsAtEdge: cursor == ""}
-	if q.IsAtEdge {
-		return r.Entries(ctx, q, d)
+	q, err := ParseCursor(cursor)
+	if err != nil {
+		return func(yield func(Entry, error) bool) { yield(Entry{}, r.fail(rpc.ErrRejected, "%s", err)) }
 	}
-	_, _ = fmt.Sscanf(cursor, cursorFormat, &q.Generation, &q.Offset) // the comparison finds all errors
-	if cursor != Cursor(q.Generation, q.Offset) || q.Generation == 0 && q.Offset != beforeFirst {
-		err := r.fail(rpc.ErrRejected, "%.64q is not a cursor; pass that of an entry, or none", cursor)
-		return func(yield func(Entry, error) bool) { yield(Entry{}, err) }
-	}
-	if d != Backward || q.Offset == beforeFirst {
+	if !q.IsAtEdge && (d != Backward || q.Offset == beforeFirst) {
 		q.Offset++
 	}
 	return r.Entries(ctx, q, d)
