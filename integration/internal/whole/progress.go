@@ -171,6 +171,11 @@ func isBacklogged(err error) bool {
 	return errors.Is(err, rpc.ErrOverloaded) && strings.Contains(err.Error(), "before their deadlines")
 }
 
+// isPlacementBacklog reports whether a call was refused because too much waits for a member's next placement.
+func isPlacementBacklog(err error) bool {
+	return errors.Is(err, rpc.ErrOverloaded) && strings.Contains(err.Error(), "waiting for placement")
+}
+
 // isRefusedRetry reports whether a limit has refused the automatic retry of a call. The error's
 // class is then ErrUnknownOutcome, because the first attempt may have taken effect.
 func isRefusedRetry(err error) bool {
@@ -275,7 +280,17 @@ func (w *world) clique(have []string, from string, rest []string, need int) bool
 // connected reports whether two members run, with disks that work, and reach each other.
 func (w *world) connected(a, b string) bool {
 	x, y := w.members[w.indexOf(a)], w.members[w.indexOf(b)]
-	return x.serves() && y.serves() && (a == b || w.links.works(link{a, b}) && w.links.works(link{b, a}))
+	return x.serves() && y.serves() && (a == b || w.links.bothWork(a, b) && w.admits(x, b) && w.admits(y, a))
+}
+
+// admits reports whether m accepts the connections of another member. It refuses one that has joined since
+// m was cut off from all members that it knows, because nobody whom it trusts can tell it so (seed 7018).
+func (w *world) admits(m *member, id string) bool {
+	placement := coordinator.Of(m.node).Placement()
+	return slices.ContainsFunc(w.members, func(o *member) bool {
+		_, isKnown := placement.Member(o.id)
+		return isKnown && (o.id == id || o != m && o.up && w.links.bothWork(m.id, o.id))
+	})
 }
 
 // indexOf returns the index of a member in w.members.

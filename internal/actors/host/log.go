@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -58,6 +59,20 @@ func (d *Type) FindLog(selector func(state any) any) LogRef {
 
 func hasLog(fields []field) bool {
 	return slices.ContainsFunc(fields, func(f field) bool { return f.isLog })
+}
+
+// readerPages returns the pages from which a reader loads a state. It has only the bounds of a log, but
+// Migrate may trim or redact that.
+func (d *Type) readerPages(pages map[string][]byte) protocol.Pages {
+	if hasLog(d.plan) && d.IsOld(pages) {
+		pages = maps.Clone(pages)
+		for _, f := range d.plan {
+			if f.isLog {
+				pages[logs.PagePrefix(f.name)] = logs.HeadWithoutEntries()
+			}
+		}
+	}
+	return protocol.PagesFrom(pages)
 }
 
 // Logs returns the logs of the type that no tag hides.
@@ -115,7 +130,8 @@ func (l *Log) Decode(e logs.Entry, v any) error {
 	return nil
 }
 
-// JSON renders the value of an entry as ShowFields would. That of a redacted one is null.
+// JSON returns the value of an entry as JSON. That of a redacted one is null. If the value has no JSON form, as with a
+// NaN, only the error shows it, because readers expect the log's type.
 func (l *Log) JSON(e logs.Entry) (json.RawMessage, error) {
 	if e.Redacted {
 		return json.RawMessage("null"), nil
@@ -124,7 +140,12 @@ func (l *Log) JSON(e logs.Entry) (json.RawMessage, error) {
 	if err := l.Decode(e, v.Interface()); err != nil {
 		return nil, err
 	}
-	return codec.Show(v), nil
+	text, err := codec.MarshalJSON(v.Interface())
+	if err != nil {
+		return nil, &rpc.Error{Class: rpc.ErrFailed, Type: l.d.Name, Key: "*", Method: "watch",
+			Text: fmt.Sprintf("offset %d of log %s has no JSON form: %.1024s", e.Offset, l.field.name, codec.Show(v))}
+	}
+	return text, nil
 }
 
 // newSegmentType returns the type whose keys are the segments of the logs of another. Package logs runs all its methods.
@@ -236,7 +257,7 @@ func AppendToLog[T any](ctx context.Context, c *Container[LogKey, T], key string
 		if err := l.AppendEntry(e, key, data, now); err != nil || l.Generation != 0 {
 			return err
 		}
-		l.BeginGeneration(e.Next, now)
+		l.BeginGeneration(e, now)
 		// The core deletes an expired key by itself, unless it has the page of a fencing token. That would leave the
 		// segments behind. The type's settings cannot prevent it, because the owner's program may lack the log.
 		return t.mutate("Append", t.onSuccess(func() []protocol.Change { return []protocol.Change{kinds.TokenChange(t.lastToken())} }))
