@@ -1,6 +1,7 @@
 package rows
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -15,6 +16,8 @@ type field struct {
 
 	excluding [2]sample   // by convention, a cell that does not follow it
 	ambiguous sample      // the first cell that has two meanings
+	showing   [2]sample   // by convention, a number that is spelled in no other, such as 2,5 or 1.234.567
+	doubtful  sample      // the first number that is spelled in both, such as 1,234
 	zoneless  occurrences // times without a zone
 	valueless occurrences // cells such as NA
 }
@@ -36,46 +39,77 @@ func (f *field) observe(cell sample, separator string) error {
 	if err != nil {
 		return fmt.Errorf("column %q has %.40q, which is %w", f.header, cell.text, err)
 	}
-	// Between commas, 1.234 is how programs write a fraction. Otherwise no export could be read back.
-	isPlain := separator == "," && (f.Kind == schema.Number || f.Kind == schema.Integer) &&
-		strings.Count(cell.text, ".") == 1 && !strings.Contains(cell.text, ",")
-	if isPlain && r[pointOrMonthFirst] == "" {
-		return fmt.Errorf("column %q has %.40q, which may be a fraction; write only the digits of an integer", f.header, cell.text)
-	}
 	for i, value := range r {
-		if value == "" && f.excluding[i].line == 0 {
-			f.excluding[i] = cell
+		if earlier := f.excluding[1-i]; value == "" && earlier.line > 0 {
+			return fmt.Errorf("column %q has %.40q, but %.40q in line %d; spell all in one way", f.header, cell.text, earlier.text, earlier.line)
+		} else if value == "" {
+			f.excluding[i] = cmp.Or(f.excluding[i], cell)
 		}
 	}
-	if a, b := f.excluding[0], f.excluding[1]; a.line > 0 && b.line > 0 {
-		if a.line > b.line {
-			a = b
-		}
-		return fmt.Errorf("column %q has %.40q, but %.40q in line %d; spell all in one way", f.header, cell.text, a.text, a.line)
-	}
-	if r[0] != r[1] && f.ambiguous.line == 0 && (!isPlain || f.Kind == schema.Integer) {
-		f.ambiguous = cell
+	// Between commas, 1.234 is how programs write a fraction. Otherwise no export could be read back.
+	isPlain := separator == "," && f.Kind == schema.Number && !strings.Contains(cell.text, ",")
+	if r[0] != r[1] && !isPlain {
+		f.ambiguous = cmp.Or(f.ambiguous, cell)
 	}
 	if f.Kind == schema.Time {
 		if _, _, zone := splitTime(strings.TrimSpace(cell.text)); zone == "" {
 			f.zoneless.add(cell.line)
 		}
+	} else if r[0] != r[1] {
+		f.observeMarks(cell, r)
 	}
 	return nil
 }
 
-// checkSettled returns an error if a cell still has two meanings after all were observed.
-func (f *field) checkSettled() error {
-	if f.ambiguous.line == 0 || f.excluding != [2]sample{} {
-		return nil
+// observeMarks notes what the points and commas of a number show. r has its readings.
+func (f *field) observeMarks(cell sample, r readings) {
+	if f.Kind == schema.Integer { // that 2,500 would be a fraction does not show that it is none
+		r = readNumber(strings.TrimSpace(cell.text))
 	}
-	fix := "leave out thousands separators, or give one number another count of decimals than three"
-	if f.Kind == schema.Time {
-		fix = "write dates as YYYY-MM-DD"
+	switch {
+	case r[commaOrDayFirst] == "":
+		f.showing[pointOrMonthFirst] = cmp.Or(f.showing[pointOrMonthFirst], cell)
+	case r[pointOrMonthFirst] == "":
+		f.showing[commaOrDayFirst] = cmp.Or(f.showing[commaOrDayFirst], cell)
+	default:
+		f.doubtful = cmp.Or(f.doubtful, cell)
 	}
-	r, _ := readCell(f.Kind, f.ambiguous.text) // observe has seen no error
-	return fmt.Errorf("column %q has %.40q, which may be %s or %s, and no other row shows which; %s",
-		f.header, f.ambiguous.text, r[0], r[1], fix)
+}
+
+// usualSeparators has, by convention, what spreadsheets put between cells.
+var usualSeparators = [...]string{",", ";"}
+
+// checkSettled returns a cell that still has two meanings after all were observed, and the error for it.
+// shown is like f.showing, for all columns of the file.
+func (f *field) checkSettled(shown [2]sample, separator string) (sample, error) {
+	const fixNumbers = "leave out thousands separators, or give one number another count of decimals than three"
+	if f.ambiguous.line > 0 && f.excluding == [2]sample{} {
+		fix := fixNumbers
+		if f.Kind == schema.Time {
+			fix = "write dates as YYYY-MM-DD"
+		}
+		r, _ := readCell(f.Kind, f.ambiguous.text) // observe has seen no error
+		return f.ambiguous, fmt.Errorf("column %q has %.40q, which may be %s or %s, and no other row shows which; %s",
+			f.header, f.ambiguous.text, r[0], r[1], fix)
+	}
+	if f.doubtful.line == 0 || f.showing != [2]sample{} {
+		return sample{}, nil
+	}
+	// Only the field's kind or the separator has chosen the convention, so the rest of the file must agree.
+	// A wrong choice would be off by a factor of 1,000.
+	assumed := f.convention()
+	other := shown[1-assumed]
+	isLikely := other.line == 0 && (shown[assumed].line > 0 || separator == usualSeparators[assumed])
+	switch r := readNumber(strings.TrimSpace(f.doubtful.text)); {
+	case isLikely:
+		return sample{}, nil
+	case f.Kind == schema.Integer:
+		return f.doubtful, fmt.Errorf("column %q has %.40q, which may be a fraction; write only the digits of an integer",
+			f.header, f.doubtful.text)
+	default:
+		return f.doubtful, fmt.Errorf("column %q has %.40q, which may be %s or %s, because line %d has %.40q; %s",
+			f.header, f.doubtful.text, r[0], r[1], other.line, other.text, fixNumbers)
+	}
 }
 
 // notes says what was assumed of the cells, for the user.

@@ -117,9 +117,13 @@ func (t *Table) check(l Layout, progress func(n int)) error {
 		}
 		progress(n)
 	}
+	var shown [2]sample
 	for _, f := range t.fields {
-		if err := f.checkSettled(); err != nil {
-			return textio.Errorf(name, f.ambiguous.line, "%w", err)
+		shown = [2]sample{cmp.Or(shown[0], f.showing[0]), cmp.Or(shown[1], f.showing[1])}
+	}
+	for _, f := range t.fields {
+		if cell, err := f.checkSettled(shown, t.in.separator); err != nil {
+			return textio.Errorf(name, cell.line, "%w", err)
 		}
 		t.notes = append(t.notes, f.notes()...)
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/csv"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"math"
 	"reflect"
@@ -67,6 +68,7 @@ func TestTableReadsWhatIsUnambiguous(t *testing.T) {
 		`,|price|"1,234"|"1,234,567"`:      "1234",
 		`,|count|"1,234"`:                  "1234",
 		";|count|1.234":                    "1234",
+		",|count|1.234|1.234.567":          "1234",
 		",|count|007.0":                    "7",
 		",|count|18446744073709551615":     "18446744073709551615",
 		",|active|YES":                     "true",
@@ -94,6 +96,8 @@ func TestTableReadsWhatIsUnambiguous(t *testing.T) {
 		",|price|NaN":                "is no number",
 		",|count|1.000":              "which may be 1 or 1000",
 		",|count|1.234":              "may be a fraction",
+		";|count|1,234":              "may be a fraction",
+		"\t|count|1.234":             "may be a fraction",
 		";|count|2,5":                "is no integer",
 		",|count|1.23457E+18":        "is no integer",
 		",|active|2":                 "neither true nor false",
@@ -116,6 +120,25 @@ func TestTableReadsWhatIsUnambiguous(t *testing.T) {
 		if err != nil && (len(want) < len("is no date") || !strings.Contains(err.Error(), want)) ||
 			err == nil && objects[0] != `{"key":"a","state":{"`+parts[1]+`":`+want+"}}" {
 			t.Errorf("%s: got %s, %v, want %s", cells, objects, err, want)
+		}
+	}
+}
+
+func TestTableAssumesNoDecimalMarkAgainstOtherColumns(t *testing.T) {
+	for src, want := range map[string]string{
+		"k;price;count\na;2,5;1.234":     `"count":1234`,
+		"k\tprice\tcount\na\t2,5\t1.234": `"count":1234`,
+		"k;price;count\na;2.5;1,234":     `"count":1234`,
+		"k,price,count\na,\"2,5\",1.234": `"count":1234`,
+		"k,price,count\na,1.234,7.0":     `"price":1.234`,
+
+		"k;price;count\na;2,5;1,234":            `f:2: column "count" has "1,234", which may be a fraction`,
+		"k;count;price\na;1.234;\nb;;2.5":       `f:2: column "count" has "1.234", which may be a fraction`,
+		"k,price,count\na,\"2,5\",\"1,234\"":    "may be a fraction",
+		"k,price,count\na,1.234,\nb,,1.000.000": `f:2: column "price" has "1.234", which may be 1.234 or 1234, because line 3 has`,
+	} {
+		if objects, _, err := readTable(src, "k", people); !strings.Contains(fmt.Sprint(objects, err), want) {
+			t.Errorf("%q: got %s, %v, want %s", src, objects, err, want)
 		}
 	}
 }
