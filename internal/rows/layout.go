@@ -49,3 +49,30 @@ func (l Layout) columns() (all []column) {
 	}
 	return all
 }
+
+// wordBreaks removes what databases and people put between the words of a name.
+var wordBreaks = strings.NewReplacer("_", "", "-", "", " ", "")
+
+// findColumns returns the columns that a cell of the header may mean. An exact match hides the looser ones.
+func findColumns(columns []column, header string) []column {
+	for _, differs := range []func(column) bool{
+		func(c column) bool { return c.header != header },
+		func(c column) bool { return !isSameName(c.header, header) },
+		// Only for fields, or a column "expires" would set the TTL.
+		func(c column) bool {
+			return !c.isInState || !isSameName(wordBreaks.Replace(c.header), wordBreaks.Replace(header))
+		},
+	} {
+		if found := slices.DeleteFunc(slices.Clone(columns), differs); len(found) > 0 {
+			return found
+		}
+	}
+	return nil
+}
+
+func headersOf(columns []column) (headers []string) {
+	for _, c := range columns {
+		headers = append(headers, c.header)
+	}
+	return headers
+}

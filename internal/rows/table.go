@@ -136,27 +136,35 @@ func (t *Table) matchColumns(columns []column) error {
 	t.isStateSplit = columns[len(columns)-1].isInState
 	t.fields = []*field{newField(columns[0], t.in.Key)}
 	columns = columns[1:]
+	isMatched := func(c column) bool {
+		return slices.ContainsFunc(t.fields, func(f *field) bool { return f.column == c })
+	}
+	var unknown []string
 	for at, header := range t.in.Columns {
 		header = t.unescape(header)
-		i := slices.IndexFunc(columns, func(c column) bool { return c.header == header })
-		if i < 0 {
-			i = slices.IndexFunc(columns, func(c column) bool { return isSameName(c.header, header) })
-		}
+		found := findColumns(columns, header)
 		switch {
-		case at == t.in.Key && (i < 0 || t.in.isExport()):
+		case at == t.in.Key && (len(found) == 0 || t.in.isExport()):
 		case header == "":
 			t.notes = append(t.notes, "the column without a name is skipped")
-		case i < 0:
-			var known []string
-			for _, c := range columns {
-				known = append(known, c.header)
-			}
-			return fmt.Errorf("column %.100q is no field of the type; rename or delete it; the columns may be %q", header, known)
-		case slices.ContainsFunc(t.fields, func(f *field) bool { return f.column == columns[i] }):
-			return fmt.Errorf("two columns are for %q; delete one", columns[i].header)
+		case len(found) == 0:
+			unknown = append(unknown, header)
+		case len(found) > 1:
+			return fmt.Errorf("column %.100q may be each of the fields %q; spell it like one of them", header, headersOf(found))
+		case isMatched(found[0]):
+			return fmt.Errorf("two columns are for %q; delete one", found[0].header)
 		default:
-			t.fields = append(t.fields, newField(columns[i], at))
+			t.fields = append(t.fields, newField(found[0], at))
 		}
+	}
+	if len(unknown) > 0 {
+		return fmt.Errorf("the type has no fields for the columns %s; rename or delete them; the columns may be %q",
+			listCells(unknown), headersOf(columns))
+	}
+	// With --overwrite, these fields lose their values.
+	missing := slices.DeleteFunc(slices.Clone(columns), func(c column) bool { return !c.isInState || isMatched(c) })
+	if len(missing) > 0 {
+		t.notes = append(t.notes, fmt.Sprintf("the fields %s have no column, so they become zero", listCells(headersOf(missing))))
 	}
 	return nil
 }

@@ -108,7 +108,7 @@ func TestTableReadsWhatIsUnambiguous(t *testing.T) {
 		",|born|45323":               "is no date",
 		",|born|2024-02-01 9:00 CST": "is no date",
 		",|tags|a":                   `f:2: column "tags" has "a", which is not JSON`,
-		",|age|7":                    `f:1: column "age" is no field of the type`,
+		",|age,expires|7,":           `f:1: the type has no fields for the columns ["age" "expires"]`,
 		",|name,NAME|a,b":            `f:1: two columns are for "name"`,
 	} {
 		parts := strings.Split(cells, "|")
@@ -147,6 +147,7 @@ func TestTableMatchesColumnsToFields(t *testing.T) {
 	objects, notes, err := readTable("People\r\n;ID;Nick;count;price;_expires\r\n0;007;;\"\";NA;2030-01-01\r\n", "id", people)
 	want := []string{`{"key":"007","expires":"2030-01-01T00:00:00Z","state":{"id":7,"nick":null}}`}
 	wantNotes := "the header is in line 2; what is above it is skipped\nthe column without a name is skipped\n" +
+		`the fields ["name" "@note" "active" "born" "tags" "data"] have no column, so they become zero` + "\n" +
 		`column "price" has NA or NULL in line 3; that is read as an empty cell` + "\n" +
 		`column "_expires" has no time zone in line 3; UTC is used`
 	if err != nil || !reflect.DeepEqual(objects, want) || notes != wantNotes {
@@ -154,6 +155,21 @@ func TestTableMatchesColumnsToFields(t *testing.T) {
 	}
 	if _, _, err := readTable("id,name\n", "", people); err == nil || !strings.Contains(err.Error(), "with --key") {
 		t.Errorf("without a key column: got %v", err)
+	}
+}
+
+func TestTableMatchesNamesOfSeveralWords(t *testing.T) {
+	l := Layout{State: schema.ColumnsOf(reflect.TypeFor[struct{ FirstName, EMail, Email string }]())}
+	for header, want := range map[string]string{
+		"first_name": `{"FirstName":"x"}`,
+		"First Name": `{"FirstName":"x"}`,
+		"FIRST-NAME": `{"FirstName":"x"}`,
+		"Email":      `{"Email":"x"}`,
+		"email":      `may be each of the fields ["EMail" "Email"]`,
+	} {
+		if objects, _, err := readTable("k,"+header+"\na,x\n", "k", l); !strings.Contains(fmt.Sprint(objects, err), want) {
+			t.Errorf("%s: got %s, %v, want %s", header, objects, err, want)
+		}
 	}
 }
 
