@@ -119,7 +119,9 @@ func (c *cli) importFile(ctx context.Context, x importJob, path string, read fun
 	defer in.Close()
 	x.name = name
 	x.spool, err = read(in, name)
-	if err != nil {
+	if faults, ok := errors.AsType[rows.Faults](err); ok {
+		return c.reportFaults(faults)
+	} else if err != nil {
 		return badInput(err)
 	}
 	defer x.spool.Close()
@@ -187,6 +189,11 @@ func (c *cli) checkRows(ctx context.Context, x importJob) error {
 	case len(faults) == 0:
 		return nil
 	}
+	return c.reportFaults(faults)
+}
+
+// reportFaults prints all faults but the last, and returns that as the command's error.
+func (c *cli) reportFaults(faults rows.Faults) error {
 	for _, fault := range faults[:len(faults)-1] {
 		c.say("%s", oneLine(fault.Error()))
 	}

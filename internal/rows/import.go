@@ -33,12 +33,9 @@ type Totals struct {
 	Expired  int // keys whose time had passed
 }
 
-// maxFaults is the number of bad rows at which Check stops.
-const maxFaults = 10
-
 // Check has a member check all rows, and returns the first faults in the order of their lines. name is the file
 // name for those. It calls progress with the number of rows so far.
-func (im Importer) Check(ctx context.Context, spool *Spool, name string, progress func(n int)) (faults []error, _ error) {
+func (im Importer) Check(ctx context.Context, spool *Spool, name string, progress func(n int)) (faults Faults, _ error) {
 	var mu sync.Mutex
 	var found []*textio.Error
 	untilFull := func(yield func(Row, error) bool) {

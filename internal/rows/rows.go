@@ -27,6 +27,15 @@ type Row struct {
 
 const maxKey = 1 << 10 // the engine's limit
 
+// Faults has the errors of a file in the order of their lines, so that the user can correct several at once.
+type Faults []error
+
+// maxFaults is the number of bad rows at which a check stops.
+const maxFaults = 10
+
+func (f Faults) Error() string   { return errors.Join(f...).Error() }
+func (f Faults) Unwrap() []error { return f }
+
 // FromCSV returns the rows of a CSV file as values of kv. Each is a JSON object with a string for each column.
 func FromCSV(in *CSV) iter.Seq2[Row, error] {
 	fields := map[string]string{}

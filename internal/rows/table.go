@@ -100,22 +100,8 @@ func (t *Table) check(l Layout, progress func(n int)) error {
 	if err := t.matchColumns(l.columns()); err != nil {
 		return textio.Errorf(name, t.in.line, "%w", err)
 	}
-	for n := 1; ; n++ {
-		line, cells, err := t.in.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return err
-		}
-		for _, f := range t.fields {
-			if text, isFilled := t.textOf(f, cells); isFilled {
-				if err := f.observe(sample{line, text}, t.in.separator); err != nil {
-					return textio.Errorf(name, line, "%w", err)
-				}
-			}
-		}
-		progress(n)
+	if faults := t.observeRows(progress); len(faults) > 0 {
+		return faults
 	}
 	var shown [2]sample
 	for _, f := range t.fields {
@@ -129,6 +115,31 @@ func (t *Table) check(l Layout, progress func(n int)) error {
 	}
 	t.notes = append(t.in.Notes(), t.notes...)
 	return nil
+}
+
+// observeRows shows each cell to its field, and returns the first fault of each bad row.
+func (t *Table) observeRows(progress func(n int)) (faults Faults) {
+	for n := 1; len(faults) < maxFaults; n++ {
+		line, cells, err := t.in.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil { // it may not be known where the next row begins
+			return append(faults, err)
+		}
+		for _, f := range t.fields {
+			text, isFilled := t.textOf(f, cells)
+			if !isFilled {
+				continue
+			}
+			if err := f.observe(sample{line, text}, t.in.separator); err != nil {
+				faults = append(faults, textio.Errorf(t.in.lines.Name, line, "%w", err))
+				break
+			}
+		}
+		progress(n)
+	}
+	return faults
 }
 
 // matchColumns sets the fields from the header.

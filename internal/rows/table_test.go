@@ -143,6 +143,14 @@ func TestTableAssumesNoDecimalMarkAgainstOtherColumns(t *testing.T) {
 	}
 }
 
+func TestTableNamesSeveralBadRows(t *testing.T) {
+	_, _, err := readTable("k,count,born\na,1,\n"+strings.Repeat("b,x,y\nc,2,\n", 2*maxFaults), "k", people)
+	faults, _ := errors.AsType[Faults](err)
+	if len(faults) != maxFaults || !strings.HasPrefix(faults[1].Error(), `f:5: column "count" has "x"`) {
+		t.Errorf("got %v, want the first cells of the first %d bad rows", err, maxFaults)
+	}
+}
+
 func TestTableMatchesColumnsToFields(t *testing.T) {
 	objects, notes, err := readTable("People\r\n;ID;Nick;count;price;_expires\r\n0;007;;\"\";NA;2030-01-01\r\n", "id", people)
 	want := []string{`{"key":"007","expires":"2030-01-01T00:00:00Z","state":{"id":7,"nick":null}}`}
