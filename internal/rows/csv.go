@@ -25,6 +25,7 @@ type CSV struct {
 	notes     []string
 	trimmed   occurrences // rows with spaces around cells
 	repeats   occurrences // of the header
+	rounded   occurrences // keys that match roundedNumber
 	lastKey   sample      // of the row that Next has returned last
 }
 
@@ -135,10 +136,21 @@ func (c *CSV) Next() (line int, cells []string, err error) {
 			}
 			cells, err := c.pickCells(all)
 			if err == nil {
-				c.lastKey = sample{c.line, cells[c.Key]}
+				c.observeKey(cells[c.Key])
 			}
 			return c.line, cells, err
 		}
+	}
+}
+
+// roundedNumber matches what a spreadsheet makes of an ID of 12 digits or more.
+var roundedNumber = regexp.MustCompile(`^\d([.,]\d+)?E\+0?\d\d$`)
+
+// observeKey keeps what Notes needs of the key of the current row.
+func (c *CSV) observeKey(key string) {
+	c.lastKey = sample{c.line, key}
+	if roundedNumber.MatchString(key) {
+		c.rounded.add(c.line)
 	}
 }
 
@@ -188,6 +200,10 @@ func (c *CSV) Notes() []string {
 	}
 	if c.trimmed.count > 0 {
 		notes = append(notes, fmt.Sprintf("spaces around cells are removed in %v; to keep them, quote the cells", c.trimmed))
+	}
+	if c.rounded.count > 0 {
+		notes = append(notes, fmt.Sprintf("the key in %v looks like a number that a spreadsheet has rounded; "+
+			"if so, open the original with that column as text", c.rounded))
 	}
 	if totalLabel.MatchString(c.lastKey.text) && !c.isExport() {
 		notes = append(notes, fmt.Sprintf("line %d is read as a row with the key %q; if it has sums, delete it",

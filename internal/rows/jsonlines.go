@@ -19,6 +19,7 @@ const maxKVObjectBytes = 8 << 20
 type JSONLines struct {
 	feed    *lineFeed
 	decoder codec.JSONReader
+	example string // of an object, for errors; without one, they show the whole schema
 }
 
 // NewJSONLines returns a reader of r. name is the file name for error messages.
@@ -26,7 +27,7 @@ func NewJSONLines(r io.Reader, name string) *JSONLines { return newJSONLines(r, 
 
 func newJSONLines(r io.Reader, name string, maxBytes int) *JSONLines {
 	feed := &lineFeed{lines: textio.NewLines(r, name, maxBytes), maxBytes: maxBytes}
-	return &JSONLines{feed, codec.NewJSONReader(feed)}
+	return &JSONLines{feed: feed, decoder: codec.NewJSONReader(feed)}
 }
 
 // Next reads the next object into v, and returns the line where it begins. After the last one it returns
@@ -47,12 +48,17 @@ func (j *JSONLines) Next(v any) (line int, err error) {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return line, textio.Errorf(lines.Name, line, "the file ends within this object, so it may be cut off")
 	case lines.Number > line:
-		return line, textio.Errorf(lines.Name, line, "in the object up to line %d: %w", lines.Number, explain(err, v))
+		return line, textio.Errorf(lines.Name, line, "in the object up to line %d: %w", lines.Number, j.explain(err, v))
 	}
-	return line, textio.Errorf(lines.Name, line, "%w", explain(err, v))
+	return line, textio.Errorf(lines.Name, line, "%w", j.explain(err, v))
 }
 
-func explain(err error, v any) error { return schema.Explain(err, reflect.TypeOf(v).Elem()) }
+func (j *JSONLines) explain(err error, v any) error {
+	if j.example != "" {
+		return schema.Suggest(err, j.example)
+	}
+	return schema.Explain(err, reflect.TypeOf(v).Elem())
+}
 
 // notObject says what a text that begins with first is instead.
 func notObject(first byte) string {

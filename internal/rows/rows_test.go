@@ -65,6 +65,20 @@ func TestCSVNotesRowOfSums(t *testing.T) {
 	}
 }
 
+func TestCSVNotesRoundedKeys(t *testing.T) {
+	_, notes := readCSV(strings.NewReader("id;n\n1e5;1\n1,23457E+11;2\n4E+015;3\n"))
+	if want := "the key in line 3 and 1 more looks like a number"; !strings.Contains(notes, want) {
+		t.Errorf("got the notes %q, want %q", notes, want)
+	}
+}
+
+func TestLinesShowWhereFieldsBelong(t *testing.T) {
+	_, err := NewSpool(FromLines(strings.NewReader(`{"id":7,"name":"a"}`), "f"), "f", func(int) {})
+	if want := `f:1: unknown field "id"; write {"key": "NAME", "state"`; !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("got %v, want %s", err, want)
+	}
+}
+
 func TestCSVKeepsOrRefuses(t *testing.T) {
 	for src, want := range map[string]string{
 		"id,b\n\" 1\",\"x\r\ny\rz \"\"\"\n": ` 1={"b":"x\r\ny\rz \"","id":" 1"}`,

@@ -22,6 +22,7 @@ import (
 // FromLines returns the rows of a JSON Lines file. name is the file name for error messages.
 func FromLines(r io.Reader, name string) iter.Seq2[Row, error] {
 	in := NewJSONLines(r, name)
+	in.example = `{"key": "NAME", "state": {"FIELD": VALUE, ...}}, as an export does`
 	return fromRows(name, func(row *api.Row) (int, error) { return in.Next(row) })
 }
 
@@ -125,7 +126,7 @@ func (a *awaitedEntries) advance(line int, row *api.Row) error {
 	switch {
 	case key != a.key || left.First >= left.Next:
 		return fmt.Errorf("entry %d of log %.100q is not announced; an entry follows the state of its key, "+
-			`whose "logs" must include its offset`, row.Entry.Offset, row.Log)
+			`whose "logs" must include its offset; to leave out a key, delete all its rows`, row.Entry.Offset, row.Log)
 	case row.Entry.Offset != left.First:
 		return fmt.Errorf("the entry has offset %d, but %d comes next in log %.100q", row.Entry.Offset, left.First, row.Log)
 	}
@@ -137,7 +138,8 @@ func (a *awaitedEntries) advance(line int, row *api.Row) error {
 func (a *awaitedEntries) checkEnded() error {
 	for _, name := range slices.Sorted(maps.Keys(a.logs)) {
 		if left := a.logs[name]; left.First < left.Next {
-			return fmt.Errorf("the entries %d to %d of log %.100q do not follow, so the file may be cut off",
+			return fmt.Errorf("the entries %d to %d of log %.100q do not follow, so the file is cut off, or its rows "+
+				"were sorted or deleted; keep the rows of each key together, in their order",
 				left.First, left.Next-1, name)
 		}
 	}

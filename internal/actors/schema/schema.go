@@ -251,6 +251,15 @@ func isBehindPointer(t reflect.Type, index []int) bool {
 // result says what is wrong, and what the JSON for type t should look like. Other errors are
 // returned unchanged.
 func Explain(err error, t reflect.Type) error {
+	write := Of(t).String()
+	if write == "-" {
+		write = "{}"
+	}
+	return Suggest(err, write)
+}
+
+// Suggest is like Explain, but takes the text that shows what to write.
+func Suggest(err error, write string) error {
 	var mismatch *json.UnmarshalTypeError
 	what, unknown := strings.CutPrefix(err.Error(), "json: ")
 	switch {
@@ -264,10 +273,6 @@ func Explain(err error, t reflect.Type) error {
 		}
 	case !unknown || !strings.HasPrefix(what, "unknown field"):
 		return err
-	}
-	write := Of(t).String()
-	if write == "-" {
-		write = "{}"
 	}
 	return fmt.Errorf("%s; write %s", what, write)
 }
