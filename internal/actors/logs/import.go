@@ -37,7 +37,7 @@ func BeginImport(pages Pages, field string, first, next uint64, now int64) error
 	if first < next {
 		f.head.Awaited = next
 	}
-	f.BeginGeneration(protocol.Stamp{Seq: rand.Uint64()}, now) // only the owner knows the stamp of the write
+	f.BeginGeneration(&protocol.Execute{Next: protocol.Stamp{Seq: rand.Uint64()}}, now) // only the owner knows the stamp of the write
 	return f.Save()
 }
 
