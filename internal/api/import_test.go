@@ -2,10 +2,15 @@ package api
 
 import (
 	"context"
+	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
@@ -69,4 +74,44 @@ func TestListsAndWatchesHaveTheEntriesOfContainers(t *testing.T) {
 	if err != nil || len(page.Items) != 2 || !page.More || string(page.Items[0].Value) != want {
 		t.Errorf("list: got %.200v, %v, want %s, and an end of the page after the large blob", page, err, want)
 	}
+}
+
+// A watcher reads only the pages that have changed, but its event has the whole state.
+func TestWatchersOfLargeContainersAreBounded(t *testing.T) {
+	const postBytes, fitting = 100 << 10, 4
+	type room struct{ Posts actor.List[string] }
+	rooms := actor.NewType("room", actor.Options[room]{})
+	post := actor.Handle(rooms, "post", func(_ context.Context, r *room, text string) (actor.None, error) {
+		r.Posts.Append(text)
+		return actor.None{}, nil
+	})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{rooms}})
+		server := NewServer(c.Node(0), Options{})
+		defer server.Close()
+		server.long.budget.HTTPAnswers.SetLimit(fitting * postBytes * unsentCopies)
+		web, l := &http.Server{Handler: server}, pipeListener{conns: make(chan net.Conn)}
+		go web.Serve(l)
+		defer web.Close()
+		if _, err := post.Ask(t.Context(), c, "a", strings.Repeat("x", postBytes)); err != nil {
+			t.Fatal(err)
+		}
+		var writes atomic.Int32
+		for range 3 * fitting {
+			near, far := net.Pipe()
+			defer near.Close()
+			l.conns <- countingConn{far, &writes}
+			fmt.Fprintf(near, "GET %s HTTP/1.1\r\nHost: localhost\r\n\r\n", watchKey.At("room", "a").Path())
+			near.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+			if n, _ := io.Copy(io.Discard, near); n < postBytes {
+				t.Fatalf("got %d bytes, want the first event", n)
+			}
+		}
+		if _, err := post.Ask(t.Context(), c, "a", "hello"); err != nil {
+			t.Fatal(err)
+		}
+		if time.Sleep(stallTimeout / 2); writes.Load() < 1 || writes.Load() > fitting {
+			t.Errorf("got %d blocked events, want 1 to %d", writes.Load(), fitting)
+		}
+	})
 }

@@ -96,6 +96,13 @@ func (m *meter) add(bytes int) bool {
 	return true
 }
 
+// lacks returns how many of the given bytes are not counted yet.
+func (m *meter) lacks(bytes int) int {
+	m.unsent.Mu.Lock()
+	defer m.unsent.Mu.Unlock()
+	return bytes - m.bytes
+}
+
 // adjust corrects the count, whatever the budget.
 func (m *meter) adjust(bytes int) {
 	m.unsent.Mu.Lock()
@@ -203,15 +210,39 @@ func (s *stream) Do(ctx context.Context, c calls.Call) (protocol.Result, error) 
 		return r, err
 	}
 	// Reserve first, or all waiting streams would read again at once.
+	if !s.addLater(ctx, bytes) {
+		return protocol.Result{}, &rpc.Error{Class: rpc.ErrOverloaded, Type: c.Key.Type, Key: c.Key.Name,
+			Method: c.Shown, Version: s.Placement().Version, Text: noMemoryText}
+	}
+	r, err = s.read(ctx, c)
+	s.adjust(len(r.Body) - bytes)
+	return r, err
+}
+
+// addLater repeats an add that has failed. It reports false if ctx ends first.
+func (s *stream) addLater(ctx context.Context, bytes int) bool {
 	for syncx.Sleep(ctx, rand.N(stallTimeout/2)) {
 		if s.add(bytes) {
-			r, err = s.read(ctx, c)
-			s.adjust(len(r.Body) - bytes)
-			return r, err
+			return true
 		}
 	}
-	return protocol.Result{}, &rpc.Error{Class: rpc.ErrOverloaded, Type: c.Key.Type, Key: c.Key.Name,
-		Method: c.Shown, Version: s.Placement().Version, Text: noMemoryText}
+	return false
+}
+
+// awaitMemoryFor returns once the stream may render a whole state. Do has not counted that, if it has read only the
+// pages that have changed. One small write would then make all watchers of a key render it at the same time.
+func (s *stream) awaitMemoryFor(ctx context.Context, state map[string][]byte) error {
+	size := 0
+	for name, data := range state {
+		size += len(name) + len(data)
+	}
+	if size <= budget.SmallBytes {
+		return nil
+	}
+	if bytes := s.lacks(size); bytes > 0 && !s.add(bytes) && !s.addLater(ctx, bytes) {
+		return problem("overloaded", noMemoryText)
+	}
+	return nil
 }
 
 func (s *stream) read(ctx context.Context, c calls.Call) (protocol.Result, error) {

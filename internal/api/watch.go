@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 	"chainmail/internal/budget"
 )
 
@@ -69,6 +70,9 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 				s.reset()
 			}
 			out := Watched{MakeName(e.Key), json.RawMessage("null")}
+			if err == nil && detail == host.WithEntries {
+				err = s.awaitMemoryFor(ctx, e.State)
+			}
 			if err == nil && len(e.State) > 0 {
 				out.Value, err = h.types.itemValue(typ, e.State, detail)
 				if err != nil { // it ends the watch of a whole prefix, so the operator needs the key
