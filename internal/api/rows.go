@@ -78,14 +78,7 @@ func (h *actorHandlers) columns(_ context.Context, r *http.Request, _ NoBody) ([
 	if t == nil {
 		return schema.ColumnsOf(builtinStates[r.PathValue("type")]), nil
 	}
-	all := []schema.Column{}
-	for name, fieldType := range t.ExportedFields {
-		// The options of a state's tags do not apply, so its own struct would give wrong columns.
-		c := schema.ColumnsOf(reflect.StructOf([]reflect.StructField{{Name: "Field", Type: fieldType}}))[0]
-		c.Name = name
-		all = append(all, c)
-	}
-	return all, nil
+	return t.Columns(), nil
 }
 
 // exportBuiltin is host.Type.Export for kv and counter.

@@ -60,8 +60,8 @@ func appendName(dst []byte, name string) []byte {
 }
 
 func (f *ShownField) wholeBlob(size int64) (json.RawMessage, error) {
-	if size > protocol.MaxStateBytes { // Migrate may have made a sparse one
-		return nil, fmt.Errorf("blob %s has %d bytes; at most %d can be shown", f.field.name, size, protocol.MaxStateBytes)
+	if err := f.checkBlobSize(size); err != nil { // Migrate may have made a sparse one
+		return nil, err
 	}
 	data := make([]byte, size)
 	for at := 0; at < len(data); at += BlobBlockBytes {
@@ -70,14 +70,63 @@ func (f *ShownField) wholeBlob(size int64) (json.RawMessage, error) {
 	return json.Marshal(data)
 }
 
+// checkBlobSize returns an error if no state may have such a Blob. Its pages do not tell, because they lack its zeros.
+func (f *ShownField) checkBlobSize(size int64) error {
+	if size > protocol.MaxStateBytes {
+		return fmt.Errorf("blob %s has %d bytes; at most %d are allowed", f.field.name, size, protocol.MaxStateBytes)
+	}
+	return nil
+}
+
+// header decodes the header of a List or a Blob.
+func (f *ShownField) header() (Header, error) {
+	data, isStored := f.pages[f.prefix()]
+	return parseHeader(f.layout, f.prefix(), data, isStored)
+}
+
 // first returns the index of the first element of a List, and 0 for other fields.
 func (f *ShownField) first() uint64 {
 	if f.layout != listLayout {
 		return 0
 	}
-	data, isStored := f.pages[f.prefix()]
-	h, _ := parseHeader(f.layout, f.prefix(), data, isStored) // Len reports the error
+	h, _ := f.header() // Len reports the error
 	return h.Lo
+}
+
+// isWellFormed reports whether the methods of a Map, List or Blob could have written its pages. With others,
+// they would fail in each handler. It does not decode the values.
+func (f *ShownField) isWellFormed() bool {
+	if f.layout != listLayout && f.layout != blobLayout {
+		keyType := f.keyType()
+		for page := range f.pages {
+			if name, isEntry := strings.CutPrefix(page, f.prefix()); isEntry {
+				if again, _ := f.pageOfKey(f.showKey(name), keyType); again != page {
+					return false
+				}
+			}
+		}
+		return true
+	}
+	h, err := f.header()
+	if err != nil || h.Hi > math.MaxInt64 || f.checkBlobSize(h.Size) != nil {
+		return false
+	}
+	return !slices.ContainsFunc(f.entryNames(), func(page string) bool {
+		name := []byte(strings.TrimPrefix(page, f.prefix()))
+		if len(name) != 8 {
+			return true
+		}
+		n := binary.BigEndian.Uint64(name)
+		if f.layout == listLayout { // Len checks that none is missing
+			return n < h.Lo || n >= h.Hi
+		}
+		size := uint64(h.Size)
+		return n > size/BlobBlockBytes || uint64(len(f.pages[page])) > min(BlobBlockBytes, size-n*BlobBlockBytes)
+	})
+}
+
+func (f *ShownField) keyType() reflect.Type {
+	return reflect.New(f.goType()).Interface().(anyContainer).key()
 }
 
 // numbered returns the name of the page of an element, a block, or an integer key.
@@ -131,6 +180,9 @@ func (f *ShownField) parseBlob(text json.RawMessage) error {
 	if err != nil || len(data) == 0 {
 		return err
 	}
+	if err := f.checkBlobSize(int64(len(data))); err != nil {
+		return err
+	}
 	f.pages[f.prefix()] = binenc.AppendNumber(nil, uint64(len(data)))
 	n := uint64(0)
 	for block := range slices.Chunk(data, BlobBlockBytes) {
@@ -168,7 +220,7 @@ func (f *ShownField) parseMap(text json.RawMessage) error {
 	if err != nil {
 		return err
 	}
-	keyType := reflect.New(f.goType()).Interface().(anyContainer).key()
+	keyType := f.keyType()
 	for _, key := range slices.Sorted(maps.Keys(entries)) {
 		name, err := f.pageOfKey(key, keyType)
 		if err == nil {

@@ -18,6 +18,8 @@ import (
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/logs"
+	"chainmail/internal/actors/messages"
+	"chainmail/internal/actors/schema"
 	"chainmail/internal/binenc"
 )
 
@@ -83,17 +85,20 @@ func (d *Type) exportedName(i int) string {
 	return f.jsonName
 }
 
-// ExportedFields yields the name and the type of each field in Portable.State.
-func (d *Type) ExportedFields(yield func(string, reflect.Type) bool) {
+// Columns describes the fields of Portable.State.
+func (d *Type) Columns() []schema.Column {
+	all := []schema.Column{}
 	for i, f := range d.plan {
-		t := d.State.FieldByIndex(f.index).Type
-		if f.isContainer {
-			t = reflect.TypeFor[json.RawMessage]()
+		c := schema.Column{Kind: schema.JSON}
+		if !f.isContainer { // the options of a state's tags do not apply, so its own struct would give wrong columns
+			c = schema.ColumnsOf(reflect.StructOf([]reflect.StructField{{Name: "Field", Type: d.State.FieldByIndex(f.index).Type}}))[0]
 		}
-		if name := d.exportedName(i); name != "" && !yield(name, t) {
-			return
+		c.Name = d.exportedName(i)
+		if c.Name != "" {
+			all = append(all, c)
 		}
 	}
+	return all
 }
 
 // Export converts the pages of a key, and returns which entries of its logs belong to them. A state of an
@@ -301,8 +306,11 @@ func (d *Type) importFields(p *Portable, pages map[string][]byte) error {
 		return fmt.Errorf("first names %.100q, which is no list of type %s", slices.Min(slices.Collect(maps.Keys(first))), d.Name)
 	}
 	if len(state) > 0 {
-		return fmt.Errorf("type %s has no field %.100q; it has %q", d.Name,
-			slices.Min(slices.Collect(maps.Keys(state))), slices.Sorted(maps.Keys(maps.Collect(d.ExportedFields))))
+		var known []string
+		for _, c := range d.Columns() {
+			known = append(known, c.Name)
+		}
+		return fmt.Errorf("type %s has no field %.100q; it has %q", d.Name, slices.Min(slices.Collect(maps.Keys(state))), known)
 	}
 	return nil
 }
@@ -317,16 +325,28 @@ func (d *Type) unpackRaw(raw, pages map[string][]byte) error {
 		for r.More() {
 			name := field + r.Text()
 			pages[name] = r.Bytes()
-			if of, _, _ := strings.Cut(name, "/"); of != field || !isPortablePage(name) || d.isLog(field) {
+			of, _, _ := strings.Cut(name, "/")
+			if of != field || !isPortablePage(name) || d.isLog(field) || messages.IsUndecodable(name, pages[name]) {
 				r.Fail()
 			}
 		}
 		if r.Bad() {
-			return fmt.Errorf("raw has no valid pages for %.100q; export the key again", field)
+			return errRaw(field)
+		}
+	}
+	for _, f := range d.plan {
+		if _, isRaw := raw[f.name]; isRaw && f.isContainer {
+			if x := d.shownField(f, pages); !x.isWellFormed() {
+				return errRaw(f.name)
+			}
 		}
 	}
 	_, err := d.ReadAll(withPage(pages, d.schemaChange()))
 	return err
+}
+
+func errRaw(field string) error {
+	return fmt.Errorf("raw has no valid pages for %.100q; export the key again, or remove that from raw", field)
 }
 
 func withPage(pages map[string][]byte, ch protocol.Change) map[string][]byte {

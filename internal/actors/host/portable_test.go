@@ -2,9 +2,13 @@ package host_test
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"math"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +21,10 @@ import (
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/api"
+	"chainmail/internal/binenc"
+	"chainmail/internal/rows"
+	"chainmail/internal/test/testenv"
 )
 
 // Containers has those of a drawn state. Reflection cannot make generic types.
@@ -72,14 +80,14 @@ func exportLine(t rapid.TB, typ *host.Type, pages map[string][]byte) []byte {
 }
 
 func importLine(typ *host.Type, line []byte) (map[string][]byte, error) {
-	var p host.Portable
-	if err := codec.ReadJSON(line, &p); err != nil {
+	var row api.Row
+	if err := codec.ReadJSON(line, &row); err != nil {
 		return nil, err
 	}
-	return typ.PagesOf(&p, 1)
+	return typ.PagesOf(&row.Portable, 1)
 }
 
-// Export, import and export give equal bytes, and a handler cannot tell the imported state from the original.
+// Export, import and export give equal bytes, also through CSV, and a handler cannot tell the imported state from the original.
 func TestDrawnStatesSurviveAnExport(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		for range 3 {
@@ -135,6 +143,81 @@ func checkDrawnExport(d *drawer) {
 	}
 	if got, want := observe(imported), observe(stored); got != want {
 		d.Fatalf("%T, %s, %s: got\n%s, want\n%s", c, typ.State, line, got, want)
+	}
+
+	table := exportTable(d, typ, stored)
+	if imported, err = importTable(typ, table); err != nil {
+		d.Fatalf("%T, %s: cannot import\n%s: %v", c, typ.State, table, err)
+	}
+	// The line tells more states apart than the table would.
+	if again := exportLine(d, typ, imported); !bytes.Equal(again, line) {
+		d.Fatalf("%T, %s: after the import of\n%s got\n%s, want\n%s", c, typ.State, table, again, line)
+	}
+}
+
+// exportTable returns the CSV file that an export has for some pages.
+func exportTable(t rapid.TB, typ *host.Type, pages map[string][]byte) []byte {
+	var file bytes.Buffer
+	p, _, err := typ.Export(pages)
+	w := rows.ToTable(&file, typ.Columns())
+	if err := errors.Join(err, w.Write(&api.Row{Key: "k", Portable: p}), w.Flush()); err != nil {
+		t.Fatal(err)
+	}
+	return file.Bytes()
+}
+
+func importTable(typ *host.Type, file []byte) (map[string][]byte, error) {
+	table, err := rows.NewTable(bytes.NewReader(file), "f", "", rows.LayoutOf(typ.Columns()), func(int) {})
+	if err != nil {
+		return nil, err
+	}
+	defer table.Close()
+	row, err := testenv.First(rows.FromTable(table, "f"))
+	if err != nil {
+		return nil, err
+	}
+	return importLine(typ, row.Value)
+}
+
+func TestImportRefusesPagesThatNoHandlerCouldWrite(t *testing.T) {
+	type state struct {
+		List actor.List[int]      `json:"-"`
+		Map  actor.Map[int8, int] `json:"-"`
+		Blob actor.Blob           `json:"-"`
+		Logo actor.Blob
+	}
+	typ := host.TypeOf(actor.NewType("typ", actor.Options[state]{}))
+	header := func(numbers ...uint64) (page []byte) {
+		for _, n := range numbers {
+			page = binenc.AppendNumber(page, n)
+		}
+		return binenc.Append(binenc.Append(nil, "/"), page)
+	}
+	entry := func(n uint64, value string) []byte {
+		return binenc.Append(binenc.Append(nil, binary.BigEndian.AppendUint64([]byte("/"), n)), value)
+	}
+	for _, c := range []struct {
+		name, field string
+		pages       []byte
+	}{
+		{"element outside the bounds", "List", slices.Concat(header(0, 1), entry(1, "\x01"))},
+		{"bounds that would wrap", "List", header(math.MaxUint64, math.MaxUint64)},
+		{"key of another type", "Map", entry(1<<63+200, "\x01")},
+		{"key that is no number", "Map", header(1)},
+		{"huge blob", "Blob", header(1 << 40)},
+		{"bytes beyond the end", "Blob", slices.Concat(header(1), entry(0, "ab"))},
+		{"block beyond the end", "Blob", slices.Concat(header(1), entry(1<<52, "a"))},
+		{"damaged reminder", "@remind", header(1)},
+	} {
+		_, err := typ.PagesOf(&host.Portable{State: []byte("{}"), Raw: map[string][]byte{c.field: c.pages}}, 1)
+		if err == nil || !strings.Contains(err.Error(), "raw has no valid pages") {
+			t.Errorf("%s: got %v, want a refusal", c.name, err)
+		}
+	}
+	testenv.SkipIfShort(t)
+	zeros := fmt.Appendf(nil, `{"Logo":"%s"}`, strings.Repeat("AAAA", protocol.MaxStateBytes/3+1))
+	if _, err := typ.PagesOf(&host.Portable{State: zeros}, 1); err == nil {
+		t.Error("got no error for a blob that could never be exported")
 	}
 }
 

@@ -197,8 +197,7 @@ func (f *ShownField) Len() (int64, error) {
 	if f.layout != blobLayout && f.layout != listLayout {
 		return entries, nil
 	}
-	data, isStored := f.pages[f.prefix()]
-	h, err := parseHeader(f.layout, f.prefix(), data, isStored)
+	h, err := f.header()
 	switch {
 	case f.layout == blobLayout:
 		return h.Size, err
