@@ -238,6 +238,9 @@ func TestFileWithAnErrorStoresNoState(t *testing.T) {
 		} {
 			s.expect("actors import patron "+s.file("f", good, line), exitUsage, says, "nothing was stored")
 		}
+		const entry = `{"key":"b","log":"History","entry":{"offset":1,"value":`
+		s.expect("actors import patron "+s.file("f", announcing+entry+"1}}", announcing+entry+"2}}"), exitUsage,
+			`f:3: key "b" is already in line 1`)
 		s.expect("actors import patron --key id "+s.file("f", "id,age", "a,1", "b,300", "c,-300"), exitUsage, "f:3: field Age", "f:4: field Age")
 		s.expect("actors import patron --dry-run "+s.file("f", good), exitOK, "has no error")
 		s.expect("actors import patron "+s.file("f", `{"key":"old","state":{"Mail":"b"}}`), exitOK, "0 rows", "1 key exists")

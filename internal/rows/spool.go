@@ -30,11 +30,12 @@ type Spool struct {
 // duplicateError says that two rows give a key different values.
 type duplicateError struct {
 	key         string
-	first, last int // their lines
+	first, last int    // their lines
+	with        string // what may differ
 }
 
 func (e *duplicateError) Error() string {
-	return fmt.Sprintf("key %q is already in line %d, with another value; keep one of them", e.key, e.first)
+	return fmt.Sprintf("key %q is already in line %d, with %s; keep one of them", e.key, e.first, e.with)
 }
 
 const rowHeadBytes = 16
@@ -118,10 +119,17 @@ func (s *Spool) checkKeys(keys *keyIndex, name string) error {
 	conflictAt := s.bytes // the partitions come in a random order, and the message must not
 	err := keys.eachRepeat(func(firstAt, laterAt int64) (bool, error) {
 		first, errFirst := readRow(s.from(firstAt))
-		later, errLater := readRow(s.from(laterAt))
-		if first.Key == later.Key && !bytes.Equal(first.Value, later.Value) && laterAt < conflictAt {
+		rest := s.from(laterAt)
+		later, errLater := readRow(rest)
+		with := ""
+		if !bytes.Equal(first.Value, later.Value) {
+			with = "another value"
+		} else if next, err := readRow(rest); err == nil && next.Key == "" { // the entries are not compared
+			with = "the entries of a log"
+		}
+		if first.Key == later.Key && with != "" && laterAt < conflictAt {
 			conflictAt = laterAt
-			twice := &duplicateError{later.Key, min(first.Line, later.Line), max(first.Line, later.Line)}
+			twice := &duplicateError{later.Key, min(first.Line, later.Line), max(first.Line, later.Line), with}
 			conflict = &textio.Error{Name: name, Line: twice.last, Err: twice}
 		}
 		return first.Key == later.Key, cmp.Or(errFirst, errLater)
