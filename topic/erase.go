@@ -21,7 +21,7 @@ import (
 // sends it to the one before.
 //
 // A sweep reads the whole partition, so it serves all erasures that are pending when it begins. One sweep is
-// under way exactly while state.Erasures is not empty.
+// under way while state.Erasures is not empty. If its message gets lost, the partition's reminder starts another.
 
 const (
 	redactMethod   = "@redact"   // of a segment; body and answer: erasures
@@ -71,7 +71,23 @@ func (p *partition) erase(key []byte) error {
 	if pending == 0 {
 		p.startSweep()
 	}
-	return nil
+	return p.maintain()
+}
+
+// nextSweepCheck returns when to call restartLostSweep, or 0.
+func (p *partition) nextSweepCheck() int64 {
+	if p.Erasures.Len() == 0 {
+		return 0
+	}
+	return p.turn.Now().Truncate(resealAfter).Add(resealAfter).UnixNano() // rounded, so that most writes leave the reminder
+}
+
+// restartLostSweep is for a reply that an operator has discarded with the partition's queue to itself, and for a restore
+// that has not brought back the messages. No erasure in the partition would ever end.
+func (p *partition) restartLostSweep() {
+	if p.Erasures.Len() > 0 && !p.turn.HasQueued(redactMethod, redactedMethod) {
+		p.startSweep()
+	}
 }
 
 // newestSegment returns the number of the last segment that is listed, or that a store is sent to.

@@ -584,6 +584,22 @@ func TestSweepOutlastsDiscardedMessage(t *testing.T) {
 	})
 }
 
+func TestSweepOutlastsLostMessage(t *testing.T) {
+	withPeople(t, chainmailtest.Options{Members: 1}, func(s *people) {
+		_, err := s.note.Ask(s.ctx(), s.client, ada.Name, "SECRET"+strings.Repeat(" ", 600_000))
+		s.check(err)
+		s.Skip(0)
+		saved := slices.DeleteFunc(s.snapshot(), func(k raw.SavedKey) bool { return k.Type != "changes" || k.Key != "0" })
+		// Another key's erasure is pending, and the partition has no message for it.
+		saved[0].Pages["Erasures/other"], _ = actor.CBOR.Marshal(1)
+		s.restore(saved)
+		s.eraseAsOperator()
+		s.Skip(2 * time.Minute)
+		s.awaitErasure()
+		s.wantPlaces("SECRET")
+	})
+}
+
 // A record of cluster version 1 has a token of its own.
 func TestEraseReachesRecordsOfVersion1(t *testing.T) {
 	var saved []raw.SavedKey

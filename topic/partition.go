@@ -104,6 +104,7 @@ func (d *definition) definePartition(typ *actor.Type[state]) {
 	d.internal(storedMethod, (*partition).onStored)
 	d.reminder = d.internal("@maintain", func(p *partition, _ []byte) error {
 		p.Head.RemindAt = 0
+		p.restartLostSweep()
 		return p.maintain()
 	})
 	d.read = d.typ.Define(&host.Method{Name: "read", Message: reflect.TypeFor[readRequest](), Answer: reflect.TypeFor[chunk](),
@@ -172,7 +173,7 @@ const recheckInterval = 24 * time.Hour
 // either is due. It sets a reminder for the next time. Each write of a partition ends with it.
 func (p *partition) maintain() error {
 	h := &p.Head
-	at := earliest(p.dropSegments(), p.sealIfDue())
+	at := earliest(earliest(p.dropSegments(), p.sealIfDue()), p.nextSweepCheck())
 	if h.First < h.Next {
 		// The time is rounded, so that most writes leave the reminder as it is.
 		at = earliest(at, p.turn.Now().Truncate(recheckInterval).Add(recheckInterval).UnixNano())

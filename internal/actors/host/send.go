@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -118,6 +119,16 @@ func (t *Turn) OutboxIsFull() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.e.MessageBytes()+t.sentBytes() >= messages.MaxOutboxBytes
+}
+
+// HasQueued reports whether the key stored a queued or delayed message for one of the methods when the turn began.
+func (t *Turn) HasQueued(methods ...string) bool {
+	for p := range t.e.State.Under(protocol.MessagePrefix, "") {
+		if m, status, _ := messages.Parse(p.Name, p.Data); status != messages.Dead && slices.Contains(methods, m.Method) {
+			return true
+		}
+	}
+	return false
 }
 
 // ShouldEnd reports whether a handler that works through a batch has to leave the rest to another turn: it has
