@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"path"
@@ -21,12 +22,14 @@ type Backup struct {
 	Base   uint64 // the Number of its base; 0 for a full backup
 	Began  time.Time
 	Bytes  int64
+	// IsDuringRestore is set if a restore was running or interrupted. The backup may have half of that.
+	IsDuringRestore bool
 }
 
 const timeInName = "20060102T150405Z"
 
 var (
-	namePattern    = regexp.MustCompile(`^(\d+)-(\w+)-(?:full|since-(\d+))\.snap$`)
+	namePattern    = regexp.MustCompile(`^(\d+)-(\w+)-(?:full|since-(\d+))(-restoring)?\.snap$`)
 	clusterPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
 )
 
@@ -36,11 +39,14 @@ func (b Backup) Name() string {
 	if b.Base != 0 {
 		kind = fmt.Sprint("since-", b.Base)
 	}
+	if b.IsDuringRestore {
+		kind += "-restoring"
+	}
 	return fmt.Sprintf("%010d-%s-%s.snap", b.Number, b.Began.UTC().Format(timeInName), kind)
 }
 
-// parseName is the inverse of Name. It rejects all other names, whose files are not ours.
-func parseName(name string) (b Backup, ok bool) {
+// ParseName is the inverse of Name. It rejects all other names, whose files are not ours.
+func ParseName(name string) (b Backup, ok bool) {
 	parts := namePattern.FindStringSubmatch(name)
 	if parts == nil {
 		return b, false
@@ -49,11 +55,12 @@ func parseName(name string) (b Backup, ok bool) {
 	b.Number, _ = strconv.ParseUint(parts[1], 10, 64)
 	b.Began, _ = time.Parse(timeInName, parts[2])
 	b.Base, _ = strconv.ParseUint(parts[3], 10, 64)
+	b.IsDuringRestore = parts[4] != ""
 	return b, b.Name() == name && b.Base < b.Number
 }
 
 func isBackup(name string) bool {
-	_, ok := parseName(name)
+	_, ok := ParseName(name)
 	return ok
 }
 
@@ -73,7 +80,7 @@ func list(ctx context.Context, dest *destination.Destination, dir string) (c *Ca
 	}
 	c = &Catalog{Dir: dir, dest: dest}
 	for _, e := range entries {
-		if b, ok := parseName(e.Name); ok && !e.IsDir {
+		if b, ok := ParseName(e.Name); ok && !e.IsDir {
 			b.Bytes = e.Bytes
 			c.Backups = append(c.Backups, b)
 		} else if e.IsDir && clusterPattern.MatchString(e.Name) {
@@ -123,6 +130,16 @@ func (c *Catalog) find(number uint64) (Backup, bool) {
 	return c.Backups[i], true
 }
 
+// Named returns the backup with the given file name. The error matches fs.ErrNotExist.
+func (c *Catalog) Named(name string) (Backup, error) {
+	named, _ := ParseName(name)
+	b, found := c.find(named.Number)
+	if !found || b.Name() != name {
+		return Backup{}, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
+	}
+	return b, nil
+}
+
 // Chain returns the files that a restore of b needs, from the full backup to b. It fails if one is missing.
 func (c *Catalog) Chain(b Backup) ([]Backup, error) {
 	chain := []Backup{b}
@@ -158,16 +175,27 @@ func (c *Catalog) Ended(ctx context.Context, b Backup) (time.Time, error) {
 	return info.End.Ended, nil
 }
 
+// ErrClock means that the times of the backups contradict their order.
+var ErrClock = errors.New("a clock was wrong")
+
 // AsOf returns the newest backup that has no write from after t. Those are the ones that had ended by then.
+// It fails with ErrClock if an earlier backup may have such a write.
 func (c *Catalog) AsOf(ctx context.Context, t time.Time) (_ Backup, found bool, _ error) {
-	for _, b := range slices.Backward(c.Backups) {
-		if b.Began.After(t) {
+	isLate := func(b Backup) bool { return b.Began.After(t) }
+	for i, b := range slices.Backward(c.Backups) {
+		if isLate(b) {
 			continue
 		}
 		// An error is no reason to take an older backup, because the user would lose writes unawares.
-		if ended, err := c.Ended(ctx, b); err != nil || !ended.After(t) {
-			return b, true, err
+		ended, err := c.Ended(ctx, b)
+		if err == nil && ended.After(t) {
+			continue
 		}
+		// The names cannot tell which of the two times is wrong.
+		if late := slices.IndexFunc(c.Backups[:i], isLate); err == nil && late >= 0 {
+			err = fmt.Errorf("%w: %s was made after %s", ErrClock, b.Name(), c.Backups[late].Name())
+		}
+		return b, true, err
 	}
 	return Backup{}, false, nil
 }
@@ -179,10 +207,9 @@ type catalogDir struct {
 }
 
 func (d catalogDir) Open(name string) (snapshot.File, error) {
-	named, _ := parseName(name)
-	b, found := d.catalog.find(named.Number)
-	if !found || b.Name() != name {
-		return nil, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
+	b, err := d.catalog.Named(name)
+	if err != nil {
+		return nil, err
 	}
 	return d.catalog.File(d.ctx, b), nil
 }

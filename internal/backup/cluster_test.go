@@ -17,6 +17,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/backup/destination"
+	"chainmail/internal/peer"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
 	"chainmail/internal/upgrade"
@@ -78,12 +79,16 @@ func (c *cluster) catalog() *Catalog {
 	return catalog
 }
 
-// expect compares the backups with a text that has F for each full one, and i for each other.
+// expect compares the backups with a text that has F for each full one, and i for each other. An r follows
+// one from during a restore.
 func (c *cluster) expect(want string) {
 	c.t.Helper()
 	got := ""
 	for _, b := range c.catalog().Backups {
 		got += map[bool]string{true: "F", false: "i"}[b.Base == 0]
+		if b.IsDuringRestore {
+			got += "r"
+		}
 	}
 	if got != want {
 		c.t.Errorf("got the backups %s, want %s; status %+v", got, want, c.scheduler.Status())
@@ -111,6 +116,12 @@ func (c *cluster) edit(i int, f func([]byte) []byte) {
 func (c *cluster) inject(method string, fault func() error) {
 	c.locked(func() { c.faults[method] = fault })
 }
+
+func (c *cluster) ID() string { return "a" }
+
+func (c *cluster) Mux() *peer.Mux { return new(peer.Mux) }
+
+func (c *cluster) To(string) peer.Destination { return nil }
 
 func (c *cluster) IsLeader() (is bool) {
 	c.locked(func() { is = !c.isDeposed })

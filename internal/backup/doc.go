@@ -8,6 +8,7 @@
 // A name has the number of the backup, the cluster time at which it began, and the number of its base.
 // The number is the placement version at which the snapshot began. So it is unique, and orders the
 // backups whatever the clocks show. A full backup and those that are based on it form a chain.
+// Backups go on during a restore, and their names then end with -restoring.snap.
 //
 // The listing of that directory is the only state. A new leader ends the running snapshot of the
 // old one, deletes its unfinished file, and goes on from the newest backup. A deposed leader does no

@@ -16,7 +16,7 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-var errPaused = errors.New("a restore or an operator has paused delivery, and a backup would have half of a restore")
+var errRestoreBegan = errors.New("a restore has begun during the backup, which starts again")
 
 // leader is a Scheduler during one leadership. Its own fields only save reads of the destination.
 type leader struct {
@@ -25,6 +25,7 @@ type leader struct {
 	indexed  []Backup        // its chain, with the sizes that the files had
 	verified Backup          // a full backup that is intact, while deletes fail
 	damaged  Backup          // a backup that nothing may be based on
+	reported Backup          // the last backup of the status
 }
 
 // round makes a backup if one is due, and deletes the expired ones. It returns the time until the next.
@@ -37,15 +38,19 @@ func (l *leader) round(ctx context.Context) (wait time.Duration, _ error) {
 	if err != nil {
 		return 0, err
 	}
+	// Such files must not pass for this cluster's, or expire those. A save would raise the version past them.
+	if c.Newest().Number > p.Version {
+		return 0, fmt.Errorf("%s is newer than this cluster, whose data must have been copied or set back; "+
+			"change backup.to, or move the backups in %s away", c.Newest().Name(), c.Location())
+	}
 	chain := l.newestChain(c)
 	var last Backup
 	if len(chain) > 0 {
 		last = chain[len(chain)-1]
 	}
-	l.noteLast(last.Began)
+	saveErr := l.report(ctx, c, last)
 	// This comes first, because it makes room. But no failure of a delete may prevent a backup.
 	cleanErr := l.dest.DeleteUploads(ctx, c.Dir, isBackup)
-	var saveErr error
 	if last != c.Newest() || timeLeft(l.policy.Every, last, l.member.Now()) == 0 {
 		saveErr = l.save(ctx, c, chain)
 	}
@@ -55,6 +60,18 @@ func (l *leader) round(ctx context.Context) (wait time.Duration, _ error) {
 	// This also follows a failed save, so that a shorter Keep helps against a full destination.
 	pruneErr := l.prune(ctx, c)
 	return timeLeft(l.policy.Every, c.Newest(), l.member.Now()), cmp.Or(saveErr, pruneErr, cleanErr)
+}
+
+// report shows b as the last backup, unless only this member can read it. b is zero if there is none.
+func (l *leader) report(ctx context.Context, c *Catalog, b Backup) error {
+	if b != l.reported && b.Number != 0 {
+		if err := l.checkShared(ctx, c, b); err != nil {
+			return err
+		}
+	}
+	l.reported = b
+	l.noteLast(b.Began)
+	return nil
 }
 
 // newestChain returns the chain of the newest backup that is not known to be useless, or nil.
@@ -81,24 +98,21 @@ func (l *leader) save(ctx context.Context, c *Catalog, chain []Backup) error {
 		chain = nil
 	}
 	defer l.endSnapshots(ctx) // otherwise the next round does, or the next leader
-	b := Backup{Began: saver.Head.Began.Truncate(time.Second)}
+	b := Backup{Began: saver.Head.Began.Truncate(time.Second), IsDuringRestore: isRestoring(l.member.Placement())}
 	if chain != nil {
 		b.Base = c.Newest().Number
 	}
 	if b.Number, err = l.beginSnapshot(ctx); err != nil {
 		return err
 	}
-	if b.Number <= c.Newest().Number {
-		return fmt.Errorf("%s is newer than this cluster, whose data must have been set back; "+
-			"move the backups in %s away", c.Newest().Name(), c.Location())
-	}
 	var index *snapshot.Index
 	err = l.dest.Write(ctx, c.path(b), func(w io.Writer) (err error) {
 		if index, err = saver.Save(ctx, l.member, b.Number, w); err != nil {
 			return err
 		}
-		if d := l.member.Placement().Delivery; d.HasPause() || d.Resumed > b.Number {
-			return errPaused
+		// The name is given already. A pause that has ended may have been that of a restore.
+		if p := l.member.Placement(); !b.IsDuringRestore && (isRestoring(p) || p.Delivery.Resumed > b.Number) {
+			return errRestoreBegan
 		}
 		return nil
 	})
@@ -112,22 +126,26 @@ func (l *leader) save(ctx context.Context, c *Catalog, chain []Backup) error {
 	c.Backups = append(c.Backups, b)
 	l.index = index
 	l.indexed = append(chain, b)
-	l.noteLast(b.Began)
+	if err := l.report(ctx, c, b); err != nil {
+		return err
+	}
 	l.noteFailure("")
 	l.log.Info("backup saved", "file", c.path(b), "bytes", b.Bytes, "elapsed", l.member.Now().Sub(saver.Head.Began))
 	return nil
 }
 
+// isRestoring reports whether a restore may be unfinished. Before upgrade.RestorePauses, it pauses as an operator does.
+func isRestoring(p *membership.Placement) bool {
+	return len(p.Delivery.Restores) > 0 || p.Delivery.Paused && p.Cluster() < upgrade.RestorePauses
+}
+
 // newSaver returns a saver of what has changed since chain. It saves all keys if chain is of no use.
 func (l *leader) newSaver(ctx context.Context, c *Catalog, chain []Backup) (*snapshot.Saver, error) {
-	p := *l.member.Placement()
-	if p.Delivery.HasPause() {
-		return nil, errPaused
-	}
 	base, err := l.indexOf(ctx, c, chain)
 	if err != nil {
 		return nil, err
 	}
+	p := *l.member.Placement() // only now, so that it has each type with a write from before the beginning
 	o := snapshot.SaveOptions{ID: rand.Text(), Base: base, BaseFile: c.Newest().Name(), Now: l.member.Now}
 	saver, err := snapshot.NewSaver(p, o)
 	if errors.Is(err, snapshot.ErrBaseVersion) {

@@ -45,6 +45,10 @@ func (p Policy) mayExtend(chain []Backup, now time.Time) bool {
 // Ages count from the newest backup, and a gap between two counts for little more than Full. So neither
 // a jump of the clock nor a long outage expires the history at once.
 func (p Policy) expired(all []Backup) (expired []Backup, successor Backup) {
+	// However long a restore stays unfinished, the backup that it needs must remain.
+	if len(all) > 0 && all[len(all)-1].IsDuringRestore {
+		return nil, successor
+	}
 	var age time.Duration
 	var oldestBase uint64 // that a kept backup needs
 	for i, b := range slices.Backward(all) {

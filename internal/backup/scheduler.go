@@ -12,6 +12,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/backup/destination"
+	"chainmail/internal/peer"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/syncx"
 )
@@ -19,6 +20,9 @@ import (
 // Member is what a Scheduler needs of its member. member.Backups implements it.
 type Member interface {
 	snapshot.Source
+	peer.Network
+	// ID returns the ID of this member.
+	ID() string
 	IsLeader() bool
 	Placement() *membership.Placement
 	Await(ctx context.Context, met func(*membership.Placement) bool) error
@@ -58,9 +62,12 @@ type Scheduler struct {
 	failure string
 }
 
-// NewScheduler returns a Scheduler. With a nil dest, it only ends the snapshots of earlier leaders.
+// NewScheduler returns a Scheduler, and adds its handler to m. With a nil dest, it only ends the snapshots
+// of earlier leaders.
 func NewScheduler(m Member, dest *destination.Destination, p Policy, log hclog.Logger) *Scheduler {
-	return &Scheduler{member: m, dest: dest, policy: p, log: log, started: time.Now()}
+	s := &Scheduler{member: m, dest: dest, policy: p, log: log, started: time.Now()}
+	requestFile.Handle(m.Mux(), s.canRead)
+	return s
 }
 
 // Status returns what this member knows about backups, or nil if it makes none.
@@ -162,7 +169,10 @@ func (s *Scheduler) lead(ctx context.Context) {
 		case err != nil:
 			s.log.Warn("backup failed, trying again", "error", err)
 			s.noteFailure(err.Error())
-			wait = retries.Delay(failures)
+			// If only a delete has failed, the next backup may be due before the retry.
+			if retry := retries.Delay(failures); wait == 0 || retry < wait {
+				wait = retry
+			}
 			failures++
 		default:
 			s.noteFailure("")

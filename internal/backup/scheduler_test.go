@@ -11,6 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"chainmail/coordinator/membership"
 	"chainmail/internal/upgrade"
 )
 
@@ -20,10 +21,11 @@ var threes = Policy{Every: time.Minute, Full: 3 * time.Minute, Keep: 210 * time.
 func TestNamesKeepTheirFormat(t *testing.T) {
 	began := time.Date(2027, 1, 5, 20, 15, 0, 0, time.UTC)
 	for name, want := range map[string]Backup{
-		"0000000041-20270105T201500Z-full.snap":     {Number: 41, Began: began},
-		"0000000043-20270105T201500Z-since-41.snap": {Number: 43, Base: 41, Began: began},
+		"0000000041-20270105T201500Z-full.snap":           {Number: 41, Began: began},
+		"0000000043-20270105T201500Z-since-41.snap":       {Number: 43, Base: 41, Began: began},
+		"0000000045-20270105T201500Z-full-restoring.snap": {Number: 45, Began: began, IsDuringRestore: true},
 	} {
-		if got, ok := parseName(name); !ok || got != want {
+		if got, ok := ParseName(name); !ok || got != want {
 			t.Errorf("%s: got %v, want %v", name, got, want)
 		}
 	}
@@ -207,21 +209,69 @@ func TestDeposedLeaderStops(t *testing.T) {
 	})
 }
 
-func TestNoBackupOverlapsARestore(t *testing.T) {
-	withCluster(t, threes, func(t *testing.T, c *cluster) {
+func TestBackupsDuringARestoreAreMarkedAndExpireNothing(t *testing.T) {
+	withCluster(t, Policy{Every: time.Minute, Full: 2 * time.Minute, Keep: time.Minute}, func(t *testing.T, c *cluster) {
+		d := &c.placement.Delivery
 		c.inject("ReadChanges", func() error { // a short one
-			c.locked(func() { c.placement.Delivery.Resumed = c.placement.Version + 1 })
+			c.locked(func() { d.Resumed = c.placement.Version + 1 })
 			return nil
 		})
 		time.Sleep(time.Minute)
-		c.expectError("paused")
-		c.inject("ReadChanges", nil)
-		c.locked(func() { c.placement.Delivery.Paused = true })
-		time.Sleep(time.Minute)
 		c.expect("F")
-		c.locked(func() { c.placement.Delivery.Paused = false })
-		time.Sleep(time.Minute)
+		c.expectError("a restore has begun")
+
+		c.inject("ReadChanges", func() error {
+			c.locked(func() { d.Restores = []membership.RunningRestore{{ID: "r", Types: []string{"kv"}}} })
+			return nil
+		})
+		time.Sleep(4 * time.Minute)
+		c.expect("FirFrirFr")
 		c.expectError("")
+
+		c.inject("ReadChanges", nil)
+		c.locked(func() { *d = membership.Delivery{Paused: true} }) // by an operator
+		time.Sleep(time.Minute)
+		c.expect("Fri")
+		c.locked(func() { c.placement.ClusterVersion = upgrade.RestorePauses - 1 })
+		time.Sleep(time.Minute)
+		c.expect("FriFr")
+	})
+}
+
+// A copy of the cluster has its ID, and so its directory.
+func TestBackupsOfACopyDoNotCount(t *testing.T) {
+	withCluster(t, threes, func(t *testing.T, c *cluster) {
+		own := c.catalog().Newest()
+		version := c.Placement().Version
+		other := Backup{Number: version + 1, Began: own.Began.Add(time.Minute)}
+		c.locked(func() { c.files[clusterID+"/"+other.Name()] = c.files[clusterID+"/"+own.Name()] })
+		time.Sleep(time.Hour)
+		c.expect("FF")
+		c.expectError("copied or set back")
+		if got := c.scheduler.Status().Last; !got.Equal(own.Began) {
+			t.Errorf("the last backup began at %s, want %s", got, own.Began)
+		}
+	})
+}
+
+func TestFailingDeletesDelayNoBackup(t *testing.T) {
+	withCluster(t, threes, func(t *testing.T, c *cluster) {
+		c.inject("Delete", func() error { return syscall.EPERM })
+		time.Sleep(20 * time.Minute)
+		c.expect(strings.Repeat("Fii", 7))
+		c.expectError("not permitted")
+	})
+}
+
+func TestAsOfTakesNoBackupWhoseTimeMayBeWrong(t *testing.T) {
+	withCluster(t, Policy{Every: time.Minute, Full: time.Hour, Keep: -1}, func(t *testing.T, c *cluster) {
+		beforeMistake := time.Now()
+		time.Sleep(time.Minute)
+		c.locked(func() { c.skew = -time.Hour })
+		time.Sleep(time.Minute)
+		if got, _, err := c.catalog().AsOf(t.Context(), beforeMistake); !errors.Is(err, ErrClock) {
+			t.Errorf("got %s, %v; want ErrClock", got.Name(), err)
+		}
 	})
 }
 

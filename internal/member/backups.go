@@ -26,6 +26,15 @@ type Backups struct {
 	Self *Self
 }
 
+// ID returns the ID of this member.
+func (b Backups) ID() string { return b.Self.ID }
+
+// Mux calls Self.Mux.
+func (b Backups) Mux() *peer.Mux { return b.Self.Mux() }
+
+// To calls Self.To.
+func (b Backups) To(member string) peer.Destination { return b.Self.To(member) }
+
 // CurrentPlacement returns the leader's placement.
 func (b Backups) CurrentPlacement(ctx context.Context) (membership.Placement, error) {
 	p, err := b.LeaderPlacement(ctx)
