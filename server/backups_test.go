@@ -75,6 +75,8 @@ func TestRestoreAsOf(t *testing.T) {
 		s.expect("snapshot restore "+dir+" kv"+asOf, exitOK, "1 key restored")
 		s.expect("counter get c", exitOK, "2")
 		s.expect("snapshot restore --as-of 1h "+dir, exitUsage, "no backup", "the oldest began")
+		s.expect("snapshot verify --as-of 0s "+dir, exitOK, "if you repeat the command, name that file")
+		s.expect("snapshot restore "+dir+" --as-of "+time.Now().Add(time.Hour).Format(time.RFC3339), exitUsage, "in the future")
 		s.expect("snapshot restore --as-of 2000-01-01T10:00:00 "+dir, exitUsage, "with its zone")
 		s.expect("snapshot restore --as-of= "+dir, exitUsage, "--as-of") // an unset variable must not mean the newest
 		s.expect("snapshot save s3://bucket/a.snap", exitUsage, "only files")
@@ -159,14 +161,61 @@ func TestEveryMemberReportsFailingBackups(t *testing.T) {
 	})
 }
 
+// Each member has its own directory, as below a mount point without its file system.
+func TestBackupOnTheLeadersDiskDoesNotCount(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		dirs := []string{t.TempDir(), t.TempDir(), t.TempDir()}
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 3, Config: func(i int, c *chainmail.Config) {
+			c.Backup = chainmail.Backup{To: filepath.Join(dirs[i], "mnt"), Every: backupInterval}
+		}})}
+		time.Sleep(time.Minute + backupInterval)
+		s.expect("status", exitUnhealthy, "there is no backup", "no other member can read", "mount the same directory")
+
+		leader := s.leader()
+		if err := os.Symlink(filepath.Join(dirs[leader], "mnt"), filepath.Join(dirs[(leader+1)%3], "mnt")); err != nil {
+			t.Fatal(err)
+		}
+		s.awaitBackup()
+		s.expect("status", exitOK, "s ago")
+	})
+}
+
+func TestBackupsGoOnAfterAnInterruptedRestore(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		s := backingUp(t, 1, dir)
+		s.do("cluster kv put a good")
+		s.awaitBackup()
+		files, _ := filepath.Glob(dir + "/*/*.snap")
+		good := files[len(files)-1]
+		restore := s.holdRestore(dir + " kv")
+		restore.kill()
+		restore.expect(exitFailed)
+		s.do("cluster kv put a half")
+		s.do("cluster counter add c 7")
+		s.awaitBackup()
+		s.do("cluster counter add c 1")
+
+		s.expect("snapshot restore "+dir+" kv", exitUsage, "may have half", "-restoring.snap", "before the restore is "+good)
+		s.expect("snapshot restore --overwrite --yes --as-of 0s "+dir+" counter c", exitOK, "a restore was unfinished")
+		s.expect("counter get c", exitOK, "7")
+		s.expect("snapshot restore --overwrite --yes "+good+" kv", exitOK)
+		s.expect("kv get a", exitOK, "good")
+		s.awaitBackup()
+		s.expect("snapshot verify "+dir, exitOK)
+	})
+}
+
 func TestParseAsOf(t *testing.T) {
 	now := time.Date(2027, 1, 5, 16, 0, 0, 0, time.UTC)
-	for _, text := range []string{"2h", "2027-01-05T14:00:00Z", "2027-01-05 15:00:00+01:00", "2027-01-05T09:00-05:00"} {
+	for _, text := range []string{"2h", "2027-01-05T14:00:00Z", "2027-01-05 15:00:00+01:00", "2027-01-05T09:00-05:00",
+		"2027-01-05T15:00:00.000+0100", "2027-01-05 15:00:00 +0100", "2027-01-05 15:00:00+01", "2027-01-05 14:00 UTC"} {
 		if got, err := parseAsOf(text, now); err != nil || now.Sub(got) != 2*time.Hour {
 			t.Errorf("%s: got %s, %v; want 14:00", text, got, err)
 		}
 	}
-	for _, text := range []string{"-2h", "14:00", "2027-01-05", "2027-01-05 14:00:00", "1799157600"} {
+	for _, text := range []string{"-2h", "14:00", "2027-01-05", "2027-01-05 14:00:00", "1799157600",
+		"2027-01-05 15:00 CET", "1/5/2027 14:00 UTC"} {
 		if got, err := parseAsOf(text, now); err == nil {
 			t.Errorf("%s: got %s, want an error", text, got)
 		}

@@ -125,7 +125,7 @@ type heldRestore struct {
 	expect   func(wantCode int, wants ...string)
 }
 
-func (s *purseScene) holdRestore(args string) *heldRestore {
+func (s *scene) holdRestore(args string) *heldRestore {
 	arrived := make(chan struct{})
 	r := &heldRestore{RoundTripper: onlyMember{s.Node(0)}, released: make(chan struct{})}
 	r.arrive = sync.OnceFunc(func() { close(arrived) })
