@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path"
 	"path/filepath"
@@ -165,7 +164,7 @@ func (c *cli) download(ctx context.Context, catalog *backup.Catalog, b backup.Ba
 	chain, err := catalog.Chain(b)
 	for i, b := range chain {
 		c.progress("downloading file %d of %d", i+1, len(chain))
-		err := c.saved.add(b.Name(), io.NewSectionReader(catalog.File(ctx, b), 0, b.Bytes))
+		err := c.saved.add(b.Name(), catalog.File(ctx, b).Stream())
 		if errors.Is(err, disk.ErrScratch) {
 			return badInput(err)
 		} else if err != nil {

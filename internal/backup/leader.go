@@ -219,7 +219,7 @@ func (l *leader) verify(ctx context.Context, c *Catalog, b Backup) error {
 	if b == l.verified {
 		return nil
 	}
-	err := snapshot.Check(io.NewSectionReader(c.File(ctx, b), 0, b.Bytes), b.Bytes)
+	err := snapshot.Check(c.File(ctx, b).Stream(), b.Bytes)
 	switch {
 	case err == nil:
 		l.verified = b

@@ -1,6 +1,7 @@
 package destination
 
 import (
+	"bufio"
 	"context"
 	"io"
 )
@@ -77,15 +78,12 @@ func partSizeAfter(sent int64) int {
 	return int(sent / 1000)
 }
 
-// File reads a file of a Destination. It is not safe for concurrent use.
+// File reads a file of a Destination. It keeps no buffer, because a leader opens all files of a chain at once.
 type File struct {
 	ctx  context.Context
 	d    *Destination
 	name string
 	size int64
-
-	buffer []byte // the result of the last read
-	offset int64  // of buffer
 }
 
 // File returns a reader of a listed file. Its reads fail when ctx ends.
@@ -99,36 +97,26 @@ func (f *File) Size() int64 { return f.size }
 // Close does nothing, because a File holds no connection.
 func (f *File) Close() error { return nil }
 
-// ReadAt implements io.ReaderAt.
+// ReadAt implements io.ReaderAt. Each call is a request to the store, or several for more than a part.
 func (f *File) ReadAt(p []byte, offset int64) (n int, _ error) {
 	for n < len(p) {
-		if offset >= f.size {
+		at := offset + int64(n)
+		if at >= f.size {
 			return n, io.EOF
 		}
-		if offset < f.offset || offset >= f.offset+int64(len(f.buffer)) {
-			if err := f.fill(offset, len(p)-n); err != nil {
-				return n, err
-			}
+		part := make([]byte, min(int64(len(p)-n), partBytes, f.size-at)) // not p, because a call may outlive its timeout
+		err := f.d.call(f.ctx, "read", f.name, len(part), func(ctx context.Context) error {
+			return f.d.store.ReadAt(ctx, f.name, part, at)
+		})
+		if err != nil {
+			return n, err
 		}
-		copied := copy(p[n:], f.buffer[offset-f.offset:])
-		n += copied
-		offset += int64(copied)
+		n += copy(p[n:], part)
 	}
 	return n, nil
 }
 
-// fill reads some of the wanted bytes. It reads ahead if they follow the last ones, to save requests.
-func (f *File) fill(offset int64, wanted int) error {
-	if offset == f.offset+int64(len(f.buffer)) {
-		wanted = max(wanted, 2*len(f.buffer))
-	}
-	buffer := make([]byte, min(int64(wanted), partBytes, f.size-offset))
-	err := f.d.call(f.ctx, "read", f.name, len(buffer), func(ctx context.Context) error {
-		return f.d.store.ReadAt(ctx, f.name, buffer, offset)
-	})
-	if err == nil {
-		f.buffer = buffer
-		f.offset = offset
-	}
-	return err
+// Stream returns a reader of the whole file that needs few requests.
+func (f *File) Stream() io.Reader {
+	return bufio.NewReaderSize(io.NewSectionReader(f, 0, f.size), int(min(f.size, partBytes)))
 }
