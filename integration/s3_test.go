@@ -175,7 +175,7 @@ func TestBackupsInS3(t *testing.T) {
 	foreignUpload, err := s.core.NewMultipartUpload(t.Context(), bucket, "shop/"+old+"/video", minio.PutObjectOptions{})
 	c.must(err)
 	runScript("cluster load --rate 10 --duration 5s")
-	runScript("for i in {1..10}; do head -c 1000000 /dev/urandom | cluster kv put large$i -; done") // for several parts
+	runScript("for i in {1..20}; do head -c 1000000 /dev/urandom | cluster kv put large$i -; done") // for several parts
 	c.awaitNewBackup()
 	early := s.keys()
 
@@ -226,6 +226,8 @@ func TestBackupsInS3(t *testing.T) {
 	c = startClusterWith(t, tickets, 3, settings, nil)
 	c.awaitNewBackup()
 	t.Log(runScript(code(t, "../docs/operate/backup.md", lostCluster, "sh")))
+	file := regexp.MustCompile(`using (\S+),`).FindStringSubmatch(runScript(`cluster snapshot verify "/mnt/backups/$old" 2>&1`))[1]
+	runScript("cluster snapshot verify '" + file + "'")
 	if got := books.FindString(runScript("cluster audit")); got != want || got == "" {
 		t.Errorf("the new cluster has %q, want %q", got, want)
 	}
