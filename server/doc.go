@@ -48,6 +48,7 @@
 //	messages.go, workflow.go, topic.go      messages, workflow and topic
 //	snapshot.go, restore.go                 snapshot
 //	restorepause.go                         what a restore pauses
-//	backups.go                              snapshot list, and the choice among scheduled backups
+//	backups.go                              snapshot list
+//	backupchoice.go                         the choice among scheduled backups
 //	kubernetes.go, kubeapi.go               what the Helm chart runs in its pods
 package server
