@@ -128,7 +128,13 @@ func (c *Coordinator) DeclareLost(ctx context.Context, q admin.LossRequest) (mem
 	if err := c.commit(ctx, "declare lost", membership.Command{DeclareLost: d}); err != nil {
 		return membership.Loss{}, err
 	}
-	return membership.Loss{Version: d.ExpectVersion + 1, Bans: d.Bans, By: d.By, Why: d.Why}, nil
+	// Only the placement has its version, because a backup may have come between.
+	if p, err = c.LeaderPlacement(ctx); err != nil {
+		return membership.Loss{}, fmt.Errorf("declare lost: %w: %w", ErrUnknownOutcome, err)
+	}
+	q.ExpectVersion = d.ExpectVersion
+	l, _ := lossAfter(p, q)
+	return l, nil
 }
 
 // lossAfter returns the loss that an earlier attempt of the same request recorded, if any. It
@@ -139,9 +145,9 @@ func lossAfter(p *membership.Placement, q admin.LossRequest) (membership.Loss, b
 		for _, b := range l.Bans {
 			ids = append(ids, b.Member)
 		}
-		isNextVersion := q.ExpectVersion != 0 && l.Version == q.ExpectVersion+1
+		isLater := q.ExpectVersion != 0 && l.Version > q.ExpectVersion
 		isSameRequest := l.By == q.By && l.Why == q.Why && slices.Equal(ids, unique(q.Members))
-		if isNextVersion && isSameRequest {
+		if isLater && isSameRequest {
 			return l, true
 		}
 	}

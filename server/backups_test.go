@@ -161,6 +161,16 @@ func TestEveryMemberReportsFailingBackups(t *testing.T) {
 	})
 }
 
+func TestBackupStopsNoChange(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s := backingUp(t, 3, t.TempDir())
+		apply := fmt.Sprintf("change apply --replicas 2 --yes --expect-version %d", s.placement().Version)
+		s.awaitBackup()
+		s.awaitBackup()
+		s.expect(apply, exitOK)
+	})
+}
+
 // Each member has its own directory, as below a mount point without its file system.
 func TestBackupOnTheLeadersDiskDoesNotCount(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {

@@ -77,7 +77,7 @@ func (p *draft) change(c ChangeCommand) Result {
 // of steps that leads there, or a Result that says why the change would be rejected. It ignores
 // warnings, and whether another change is running. c must come from Resolve.
 func Preview(p *Placement, c ChangeCommand) ([]ring.Member, []ring.Step, Result) {
-	if c.ExpectVersion != 0 && c.ExpectVersion != p.Version {
+	if !p.fitsPlan(c.ExpectVersion) {
 		return nil, nil, reject(CodeStale, "planned for version %d, but the version is %d now; plan again",
 			c.ExpectVersion, p.Version)
 	}

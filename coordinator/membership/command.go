@@ -91,7 +91,7 @@ type ChangeCommand struct {
 	// Release asks to move the keys of kept members that are back (see Kept). Every change also
 	// does this at its end.
 	Release       bool   `json:",omitempty"`
-	ExpectVersion uint64 // reject the change at any other version; 0 accepts any
+	ExpectVersion uint64 // the version of the plan, or 0; see Placement.fitsPlan
 	Key           string // idempotency key, "" for none
 	Retarget      bool
 	Accept        []string `json:",omitempty"` // names of the warnings that do not stop the change; see Checks

@@ -3,6 +3,8 @@ package membership
 import (
 	"slices"
 	"time"
+
+	"chainmail/internal/upgrade"
 )
 
 // Delivery is the cluster-wide state that controls the delivery of durable messages: whether it is
@@ -17,6 +19,10 @@ type Delivery struct {
 	ImportsUntil uint64 `json:"imports_until,omitempty,string" since:"2"`
 
 	Restores []RunningRestore `json:"restores,omitempty" since:"4"`
+	// Only DeliveryCommands have raised the placement version from RaisedFrom to RaisedTo. That is the
+	// last such span; see Placement.fitsPlan.
+	RaisedFrom uint64 `json:"raised_from,omitempty" since:"4"`
+	RaisedTo   uint64 `json:"raised_to,omitempty" since:"4"`
 }
 
 // RunningSnapshot identifies a snapshot of the keys' states that is being taken for a backup. It
@@ -92,6 +98,20 @@ func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
 	default:
 		return Result{Code: CodeUnchanged}
 	}
+	if p.Cluster() >= upgrade.LastingPlans {
+		if d.RaisedTo != p.Version {
+			d.RaisedFrom = p.Version
+		}
+		d.RaisedTo = p.Version + 1
+	}
 	p.Version++ // replicas then refuse owners that do not know of this command
 	return Result{}
+}
+
+// fitsPlan reports whether a change or a loss that was planned for a version may be applied. 0 stands for
+// any. Snapshots and pauses alter no quorum, so a scheduled backup does not outdate a plan.
+func (p *Placement) fitsPlan(version uint64) bool {
+	d := &p.Delivery
+	hasSameQuorums := d.RaisedTo == p.Version && d.RaisedFrom <= version && version <= p.Version
+	return version == 0 || version == p.Version || hasSameQuorums
 }

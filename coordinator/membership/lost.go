@@ -11,7 +11,7 @@ func (p *draft) declareLost(c DeclareLost) Result {
 	}
 	// A loss cannot be undone, so it applies only to the placement and the stores that the
 	// operator has seen.
-	if c.ExpectVersion != 0 && c.ExpectVersion != p.Version {
+	if !p.fitsPlan(c.ExpectVersion) {
 		return reject(CodeStale, "made for version %d, but the version is %d now; check again what is lost",
 			c.ExpectVersion, p.Version)
 	}
@@ -75,8 +75,7 @@ func (p *draft) markLost(b Ban) {
 // matches reports whether l is the loss that this command recorded. It detects the retry of a
 // command whose outcome was unknown.
 func (c DeclareLost) matches(l Loss) bool {
-	fitsVersion := c.ExpectVersion == 0 || l.Version == c.ExpectVersion+1
-	return fitsVersion && slices.Equal(l.Bans, c.Bans) && l.By == c.By && l.Why == c.Why
+	return l.Version > c.ExpectVersion && slices.Equal(l.Bans, c.Bans) && l.By == c.By && l.Why == c.Why
 }
 
 // IsLost reports whether the store of a process was declared lost. An incarnation that was refilling

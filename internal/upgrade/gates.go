@@ -75,3 +75,7 @@ const Imports = 4
 
 // Erasure is the cluster version from which a key may be erased. An older member would not complete that.
 const Erasure = 4
+
+// LastingPlans is the cluster version from which a plan stays valid when a snapshot or a pause raises the
+// placement version. An older member would reject the change that the others apply.
+const LastingPlans = 4
