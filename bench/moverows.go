@@ -37,7 +37,8 @@ func moveRows() []row {
 		processorRow("snapshot", source{snapshotPart, "processor"}, "store-floor KEYS DIR save"),
 		countRow("snapshot/since", "an incremental snapshot after 0.1% of the keys have changed: records read for each key",
 			"records", source{snapshotPart, "since"}, 0.1),
-		{name: "snapshot/unchanged", what: "an incremental snapshot without changes: processor time of all processes for each key",
+		{name: "snapshot/unchanged", what: "an incremental snapshot of 300,000 keys without changes: processor time for each key " +
+			"of the command, and of all members while it runs",
 			unit: "µs", less: true, ours: source{snapshotPart, "unchanged"},
 			beside: "a full one", theirs: source{snapshotPart, "processor"}, target: 10},
 		{name: "snapshot/unchanged/bytes", what: "the size of its file", unit: "bytes", less: true,

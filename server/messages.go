@@ -32,7 +32,7 @@ func messagesCmd(c *cli) *cobra.Command {
 		messagesActionCmd(c, "pause", 0,
 			"Stop all durable messages, and refuse calls with an idempotency key", api.PauseMessages, none),
 		messagesActionCmd(c, "resume", 0,
-			"Resume delivery; if a restore was interrupted, complete it first", api.ResumeMessages, none))
+			"End all pauses of delivery; if a restore was interrupted, run that again instead", api.ResumeMessages, none))
 }
 
 // messagesActionCmd returns a command that builds a request from its arguments, and sends it.

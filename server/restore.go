@@ -41,7 +41,8 @@ func snapshotRestoreCmd(c *cli) *cobra.Command {
 		"Bring back all keys of a snapshot, or those of one type, or one key")
 	cmd.Long = "Bring back all keys of a snapshot, or those of one type, or one key. A restore merges: keys that were created after\n" +
 		"the snapshot stay. Without --overwrite, so do keys that have another state now. The command then names them,\n" +
-		"and exits with 5. DESTINATION is the directory or the s3://BUCKET/PREFIX of scheduled backups."
+		"and exits with 5. Meanwhile, the restored keys get no durable messages and no calls with an idempotency key.\n" +
+		"DESTINATION is the directory or the s3://BUCKET/PREFIX of scheduled backups."
 	var o api.RestoreOptions
 	cmd.Flags().BoolVar(&o.Overwrite, "overwrite", false, "also replace the state of keys that have another one now")
 	cmd.Flags().BoolVar(&o.DryRun, "plan", false, "dry run: name the keys that would be replaced or kept, without changing anything")

@@ -32,6 +32,7 @@ type snapshotSeries struct {
 	limit int
 	last  string // the name of the newest file
 	sent  int    // the keys that the member has sent for it
+	pages []int  // the same for each page
 }
 
 func (s *snapshotSeries) CurrentPlacement(context.Context) (membership.Placement, error) {
@@ -42,6 +43,7 @@ func (s *snapshotSeries) ReadChanges(ctx context.Context, q snapshot.Query) (sna
 	q.Limit = s.limit
 	page, err := member.Of(s.Node(0)).Scanner.ReadChanges(ctx, q)
 	s.sent += len(page.Keys)
+	s.pages = append(s.pages, len(page.Keys))
 	return page, err
 }
 
@@ -70,6 +72,7 @@ func (s *snapshotSeries) save(name string, id uint64) (keys []snapshot.Key, sent
 		o.Base = must(base.Index())
 	}
 	s.sent = 0
+	s.pages = nil
 	var file bytes.Buffer
 	saver := must(snapshot.NewSaver(must(s.CurrentPlacement(s.t.Context())), o))
 	must(saver.Save(s.t.Context(), s, id, &file))
@@ -183,6 +186,28 @@ func TestIncrementalSnapshots(t *testing.T) {
 		c.Kill(2)
 		s.types = []string{"kv"} // pinned keys need all members
 		s.check("a member is down", keys)
+	})
+}
+
+// Only the buckets that must be read count toward the size of a page.
+func TestPagesOfIncrementalSnapshots(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		const keys, limit = 200, 10
+		c := chainmailtest.New(t, chainmailtest.Options{})
+		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{"kv"}, limit: limit}
+		for _, x := range []struct {
+			name              string
+			changed, maxPages int
+		}{{"full", keys, keys}, {"nothing", 0, 2}, {"few", limit / 2, 2}, {"all", keys, keys/limit + 5}} {
+			for i := range x.changed {
+				must(kv.New(c).Put(t.Context(), fmt.Sprint(i), []byte(x.name)))
+			}
+			c.Settle()
+			s.check(x.name, x.changed+1)
+			if len(s.pages) > x.maxPages || slices.Max(s.pages) > limit+1 { // a page ends with a range of tokens
+				t.Errorf("%s: got pages of %v keys, want at most %d of about %d", x.name, s.pages, x.maxPages, limit)
+			}
+		}
 	})
 }
 

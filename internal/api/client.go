@@ -217,7 +217,7 @@ const (
 )
 
 // do sends a request with in as its JSON body, and decodes the JSON response into out. Either may
-// be nil. Route.Call describes its retries and errors.
+// be nil, or binary; see binaryBody. Route.Call describes its retries and errors.
 func (c *Client) do(ctx context.Context, method, path string, retry retryPolicy, in, out any) error {
 	if c.RequestTimeout > 0 {
 		var done context.CancelFunc
@@ -257,8 +257,8 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 		id = cmp.Or(shared.id, coordinator.NewKey())
 	}
 	began, uncertain := time.Now(), false // uncertain: an attempt may have taken effect
-	var payload []byte
-	if in != nil {
+	payload, isBinary := in.(binaryBody)
+	if in != nil && !isBinary {
 		var err error
 		if payload, err = json.Marshal(in); err != nil {
 			return err
@@ -274,6 +274,9 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 			return ErrNoEndpoint
 		}
 		h := http.Header{}
+		if isBinary {
+			h.Set("Content-Type", binaryMedia)
+		}
 		if key := optionsOf(ctx).IdempotencyKey; id != "" && key != "" {
 			// The header name is in lower case on purpose. If net/http sees the canonical name, it
 			// retries the request itself after a lost connection, and reports only the error of
@@ -428,7 +431,7 @@ func (c *Client) attempt(ctx context.Context, method, base, path string, h http.
 	return nil
 }
 
-// binaryBody receives a response of the type binaryMedia.
+// binaryBody is the body of a request or a response of the type binaryMedia.
 type binaryBody []byte
 
 const binaryMedia = "application/octet-stream"

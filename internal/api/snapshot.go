@@ -1,9 +1,13 @@
 package api
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
+	"slices"
 	"time"
 
 	"chainmail/coordinator"
@@ -16,6 +20,7 @@ import (
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
+	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
 
@@ -30,6 +35,35 @@ type SnapshotPageRequest struct {
 	Known    []byte   `json:"known,omitempty"` // see snapshot.AppendFingerprints
 	// ClusterVersion is that of the snapshot's file; see pageVersion.
 	ClusterVersion pageVersion `json:"cluster_version,omitempty"`
+}
+
+// body returns what a client sends for q. From upgrade.PackedSums on, that has the type binaryMedia: a line with
+// the JSON, and then the bytes of Known. Decoding those from JSON would take longer than comparing them.
+func (q SnapshotPageRequest) body() (any, error) {
+	known := q.Known
+	if len(known) == 0 || q.ClusterVersion.number() < upgrade.PackedSums {
+		return q, nil
+	}
+	q.Known = nil
+	line, err := json.Marshal(q)
+	return binaryBody(slices.Concat(line, []byte("\n"), known)), err
+}
+
+// readPageRequest decodes the result of SnapshotPageRequest.body.
+func readPageRequest(r *http.Request) (q SnapshotPageRequest, err error) {
+	if r.Header.Get("Content-Type") != binaryMedia {
+		err = readBody(r, &q)
+		return q, err
+	}
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return q, problem("bad-request", "the body cannot be read: %v", err)
+	}
+	line, known, _ := bytes.Cut(body, []byte("\n"))
+	r.Body.(*meteredBody).replace(bytes.NewReader(line))
+	err = readBody(r, &q)
+	q.Known = append(q.Known, known...)
+	return q, err
 }
 
 // pageVersion is the cluster version of the pages that a request reads or writes. Version 1 is sent
@@ -86,8 +120,8 @@ func (h *actorHandlers) endSnapshot(ctx context.Context, _ *http.Request, q Snap
 // save serves one page of a snapshot. It is binary, because base64 in JSON would take more processor
 // time than reading the keys.
 func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
-	var q SnapshotPageRequest
-	if err := readBody(r, &q); err != nil {
+	q, err := readPageRequest(r)
+	if err != nil {
 		return err
 	}
 	known, err := snapshot.ParseFingerprints(q.Known)
@@ -253,9 +287,13 @@ func (c *Client) Snapshot(ctx context.Context, q snapshot.Query, clusterVersion 
 	in := SnapshotPageRequest{Snapshot: q.Snapshot, Types: q.Types, Last: uint64(q.Last),
 		From: q.From.Token, FromType: q.From.Type, FromKey: []byte(q.From.Key),
 		Known: snapshot.AppendFingerprints(nil, q.Known), ClusterVersion: newPageVersion(clusterVersion)}
+	body, err := in.body()
+	if err != nil {
+		return snapshot.Page{}, err
+	}
 	var out binaryBody
-	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
-		return readSnapshot.callInto(ctx, c, in, &out)
+	err = c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
+		return readSnapshot.callInto(ctx, c, body, &out)
 	})
 	if err != nil {
 		return snapshot.Page{}, fmt.Errorf("read the keys from token %016x: %w", q.From.Token, err)

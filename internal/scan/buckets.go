@@ -1,26 +1,19 @@
 package scan
 
 import (
-	"cmp"
 	"context"
 	"maps"
-	"math"
 	"slices"
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
 )
 
-// This file has both sides of the requests with which a snapshot reads buckets.
+// This file has both sides of the request with which a snapshot reads the copies of buckets.
 
 const (
-	// windowBytes is about how much of its store a member covers in one answer with sums, and
-	// maxWindowCopies is the most copies.
-	windowBytes     = 1 << 20
-	maxWindowCopies = 4096
 	// chunkBytes is the size at which an answer with copies ends, including the pages that were read
 	// but not sent. The rest of maxAnswerBytes is for its last copy.
 	chunkBytes = 512 << 10
@@ -32,7 +25,8 @@ const (
 // bucketList is a member's answer to a request for sums or for copies.
 type bucketList struct {
 	last   protocol.Position // the answer covers no key after it
-	sums   []bucketSum
+	sums   []groupSum        // sorted by bucket
+	window int               // see sumsAnswer.Window
 	copies []*hashedCopy
 }
 
@@ -42,123 +36,6 @@ type hashedCopy struct {
 	group   int
 	hash    protocol.Sum
 	isSaved bool // it is of a saved type, and no tombstone
-}
-
-// askForSums returns the members' sums, sorted by bucket and group. It shortens the page to the
-// tokens that all answers cover.
-func (s *snapshotRead) askForSums(ctx context.Context) ([]bucketSum, error) {
-	r, c := s.scanner, s.attempt
-	ids, _ := r.membersToAsk(c)
-	q := sumsQuery{Types: c.types, First: ring.Token(s.after.At), MaxCopies: cmp.Or(max(s.query.Limit, 0), maxWindowCopies),
-		MaxBytes: min(windowBytes, 2*calls.MaxPageBytes/max(len(ids), 1))}
-	err := r.askMajorities(ctx, c, ids, func(ctx context.Context, id string) (*copyList, error) {
-		answer, err := requestSums.Call(ctx, r.Peers.To(id), q)
-		list := answer.newCopyList()
-		list.buckets.last = endOf(answer.Last)
-		for _, x := range answer.Sums {
-			if x.Group < core.NoGroup || x.Group >= len(q.Types) {
-				return nil, errBadRequest
-			}
-			list.buckets.sums = append(list.buckets.sums, bucketSum{id, x.Bucket, x.Group, x.Sum})
-		}
-		return list, err
-	})
-	if err != nil {
-		return nil, err
-	}
-	var lists [][]bucketSum
-	for _, id := range ids {
-		// After the end of an answer, a missing sum would be taken for an empty bucket.
-		s.endAt(c.answers[id].buckets.last)
-		lists = append(lists, c.answers[id].buckets.sums)
-	}
-	// NoGroup has only types that are not saved.
-	sums := slices.DeleteFunc(slices.Concat(lists...), func(x bucketSum) bool {
-		return x.group == core.NoGroup || !s.endsAfter(x.bucket.Start())
-	})
-	rank := func(x bucketSum) string {
-		if x.member == r.ID {
-			return "" // it is the best source, because its copies need not cross the network
-		}
-		return x.member
-	}
-	slices.SortFunc(sums, func(a, b bucketSum) int {
-		if a.bucket != b.bucket {
-			return cmp.Compare(a.bucket, b.bucket)
-		}
-		return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(rank(a), rank(b)))
-	})
-	return sums, nil
-}
-
-// sumsQuery asks a member for the sums of its next buckets that have copies.
-type sumsQuery struct {
-	Types               []string
-	First               ring.Token
-	MaxCopies, MaxBytes int // about how much of the store the answer may cover
-}
-
-type sumsAnswer struct {
-	answerHead
-	Last ring.Token // the last token that the answer covers
-	Sums []groupSum
-}
-
-// groupSum is the sum of one group in a bucket; see core.BucketSum.
-type groupSum struct {
-	//lint:ignore U1000 go-msgpack reads the tag, and omits the field names, which would take most of the time.
-	_struct struct{} `codec:",toarray"`
-
-	Bucket snapshot.Bucket
-	Group  int
-	Sum    protocol.Sum
-}
-
-// localSums answers requestSums.
-func (r *Scanner) localSums(ctx context.Context, q sumsQuery) (out sumsAnswer, _ error) {
-	if q.MaxCopies < 0 || q.MaxBytes < 0 {
-		return out, errBadRequest
-	}
-	// Tokens are hashes, so the copies of any range have about the average size.
-	totals := r.Store.Totals()
-	copyBytes := max(int(totals.Bytes)/max(totals.Copies, 1), 1)
-	limit := min(q.MaxCopies, q.MaxBytes/copyBytes, maxWindowCopies)
-
-	type shardSum struct {
-		core.BucketSum
-		shard int
-	}
-	all := make([]shardSum, 0, limit)
-	var reads []protocol.FillState
-	out.Last = math.MaxUint64
-	for shard := range protocol.Shards {
-		err := r.Engine.Do(ctx, shard, func(c *core.Core) {
-			// Tokens spread evenly, so each shard needs little more than its part of the limit.
-			sums, end := c.BucketSums(q.Types, q.First, min(limit, limit/protocol.Shards+16))
-			for _, x := range sums {
-				all = append(all, shardSum{x, shard})
-			}
-			out.Last = min(out.Last, end)
-			reads = append(reads, c.FillState())
-		})
-		if err != nil {
-			return out, err
-		}
-	}
-	slices.SortFunc(all, func(a, b shardSum) int { return cmp.Compare(a.First, b.First) })
-	for _, x := range all {
-		if x.First > out.Last { // some shard has not been read this far
-			break
-		}
-		bucket := snapshot.BucketAt(x.First, x.shard)
-		out.Sums = append(out.Sums, groupSum{Bucket: bucket, Group: x.Group, Sum: x.Sum})
-		limit -= x.Copies
-		if limit <= 0 { // the other shards still add their sums for these tokens
-			out.Last = bucket.Tokens().Last
-		}
-	}
-	out.answerHead = r.headOf(reads)
-	return out, nil
 }
 
 // shardRange is the keys of one shard from a position up to a token, inclusive.
@@ -189,7 +66,7 @@ func (s *snapshotRead) askForCopies(ctx context.Context, isWanted func(member st
 	if err != nil {
 		return nil, nil, err
 	}
-	copies := make(map[snapshot.Bucket][]*hashedCopy, len(s.buckets))
+	copies := map[snapshot.Bucket][]*hashedCopy{}
 	for _, id := range ids {
 		// askEach tolerates a silent member, but the page depends on each one that was asked.
 		if c.answers[id] == nil {
@@ -212,6 +89,10 @@ func (s *snapshotRead) rangesOf(isWanted func(*bucketPlan) bool) []shardRange {
 	var ranges [protocol.Shards][]shardRange
 	var isOpen [protocol.Shards]bool // the shard's previous bucket is wanted
 	for _, plan := range s.buckets {
+		if !isWanted(plan) {
+			isOpen[plan.bucket.Shard()] = false
+			continue
+		}
 		r := shardRange{Shard: plan.bucket.Shard(), From: plan.bucket.Start()}
 		r.To = min(plan.bucket.Tokens().Last, ring.Token(s.last.At))
 		if r.From.Compare(s.after) <= 0 {
@@ -219,7 +100,7 @@ func (s *snapshotRead) rangesOf(isWanted func(*bucketPlan) bool) []shardRange {
 			r.From.Key.Name += "\x00" // the next possible key
 		}
 		switch shard := r.Shard; {
-		case !isWanted(plan) || s.endsBefore(r.From):
+		case s.endsBefore(r.From):
 			isOpen[shard] = false
 		case isOpen[shard]:
 			ranges[shard][len(ranges[shard])-1].To = r.To
@@ -276,8 +157,8 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 	return all, nil
 }
 
-// askForRanges sends requestRanges, but does not encode this member's own copies. Together with the tag of
-// groupSum, that saves about a quarter in the benchmark row move/snapshot/processor.
+// askForRanges sends requestRanges, but does not encode this member's own copies. Together with a
+// compact encoding of the sums, that saves about a quarter in the benchmark row move/snapshot/processor.
 func (r *Scanner) askForRanges(ctx context.Context, member string, q rangesQuery) (rangesAnswer, error) {
 	if member == r.ID {
 		return r.localRanges(ctx, rangesQuery{q.Types, slices.Clone(q.Ranges)}) // it changes them

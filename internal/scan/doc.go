@@ -6,7 +6,8 @@
 //	list.go                  listings and queries, and the rule for majorities
 //	permit.go                the memory of listings for callers outside the program
 //	settle.go                keys whose replicas disagree, and large copies
-//	snapshot.go, buckets.go  backups, which compare sums and read each copy from one replica
+//	snapshot.go, buckets.go  backups, which read each copy from one replica
+//	sums.go, plan.go         the sums by which backups choose that replica, and skip unchanged buckets
 //	answers.go               what the answers of members have in common
 //	messages.go              undelivered messages and dead letters
 //	records.go               the records with the outcomes of one actor

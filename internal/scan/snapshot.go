@@ -1,13 +1,10 @@
 package scan
 
 import (
-	"cmp"
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"math"
 	"slices"
-	"sort"
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
@@ -15,7 +12,6 @@ import (
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/messages"
-	"chainmail/internal/binenc"
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
@@ -107,24 +103,6 @@ func (s *snapshotRead) endsAfter(p protocol.Position) bool { return p.Compare(s.
 
 func (s *snapshotRead) endsBefore(p protocol.Position) bool { return s.last.Compare(p) < 0 }
 
-// bucketPlan says how the keys of a bucket are read.
-type bucketPlan struct {
-	bucket      snapshot.Bucket
-	sources     []bucketSum // the confirmed sums, each with a member that has it
-	isDisputed  bool        // its keys are decided one by one
-	isUnchanged bool        // the base snapshot has its keys
-	// fingerprint is nil unless the page has exactly the copies of the confirmed sums.
-	fingerprint *snapshot.Fingerprint
-}
-
-// bucketSum is a member's sum of one group in a bucket; see core.BucketSum.
-type bucketSum struct {
-	member string
-	bucket snapshot.Bucket
-	group  int
-	sum    protocol.Sum
-}
-
 // foundKey is a key that may exist. If a majority agrees on its copy, agreed is that copy and member
 // has it; see listAttempt.agreed.
 type foundKey struct {
@@ -137,7 +115,12 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 	if err := s.compareSums(ctx); err != nil {
 		return page, err
 	}
-	page.Unchanged = s.findUnchanged()
+	page.Unchanged = make([]snapshot.Bucket, 0, len(s.buckets))
+	for _, plan := range s.buckets {
+		if plan.isUnchanged {
+			page.Unchanged = append(page.Unchanged, plan.bucket)
+		}
+	}
 	if err := s.readConfirmed(ctx); err != nil {
 		return page, err
 	}
@@ -162,6 +145,7 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 	// A key without pages does not exist. Later steps may have ended the page before a key.
 	isOmitted := func(k snapshot.Key) bool { return len(k.Pages) == 0 || s.endsBefore(snapshot.Position(k)) }
 	page.Keys = slices.DeleteFunc(page.Keys, isOmitted)
+	page.Fingerprints = make([]snapshot.Fingerprint, 0, len(s.buckets))
 	for _, plan := range s.buckets {
 		// The two parts of a bucket that is cut may be from different moments.
 		isWhole := s.after.Compare(plan.bucket.Start()) <= 0 && !s.endsBefore(endOf(plan.bucket.Tokens().Last))
@@ -184,119 +168,6 @@ func (s *snapshotRead) keepUnchangedWhole(unchanged []snapshot.Bucket) {
 			s.endAt(b.Start())
 		}
 	}
-}
-
-// compareSums asks all members for the sums of their next buckets, and plans how to read them.
-func (s *snapshotRead) compareSums(ctx context.Context) error {
-	sums, err := s.askForSums(ctx)
-	if err != nil {
-		return err
-	}
-	c := s.attempt
-	bounds := c.rangeEnds()
-	for len(sums) > 0 {
-		at := sums[0]
-		n := slices.IndexFunc(sums, func(x bucketSum) bool { return x.bucket != at.bucket || x.group != at.group })
-		if n < 0 {
-			n = len(sums)
-		}
-		held := sums[:n]
-		sums = sums[n:]
-		if len(s.buckets) == 0 || s.buckets[len(s.buckets)-1].bucket != at.bucket {
-			s.buckets = append(s.buckets, &bucketPlan{bucket: at.bucket})
-		}
-		plan := s.buckets[len(s.buckets)-1]
-		typ := c.types[at.group]
-		if c.placement.Count(typ) == membership.Pinned {
-			// Each member has the only copies of its keys, and all have answered.
-			plan.sources = append(plan.sources, held...)
-			continue
-		}
-		i := slices.IndexFunc(held, func(x bucketSum) bool {
-			return c.confirms(typ, at.bucket.Tokens(), bounds, held, x.sum)
-		})
-		if i >= 0 {
-			plan.sources = append(plan.sources, held[i])
-		} else if !c.confirms(typ, at.bucket.Tokens(), bounds, held, protocol.Sum{}) {
-			// No sum has a majority. If the zero sum had one, the group would be empty, and the
-			// copies in held would be stale or uncommitted.
-			plan.isDisputed = true
-		}
-	}
-	for _, plan := range s.buckets {
-		if !plan.isDisputed {
-			plan.fingerprint = fingerprintOf(plan.bucket, plan.sources)
-		}
-	}
-	return nil
-}
-
-// planOf returns the plan of a bucket, or nil if it has no copies.
-func (s *snapshotRead) planOf(b snapshot.Bucket) *bucketPlan {
-	i, found := sort.Find(len(s.buckets), func(i int) int { return cmp.Compare(b, s.buckets[i].bucket) })
-	if !found {
-		return nil
-	}
-	return s.buckets[i]
-}
-
-// rangeEnds returns the sorted tokens after which the replica sets may change.
-func (c *listAttempt) rangeEnds() (ends []ring.Token) {
-	for _, a := range slices.Concat(c.base.Arcs(), c.next.Arcs()) {
-		ends = append(ends, a.Hi)
-	}
-	slices.Sort(ends)
-	return slices.Compact(ends)
-}
-
-// confirms reports whether the complete members that have the given sum of a bucket form majorities
-// for all its tokens. A member that is not in held has the zero sum. ends is a result of rangeEnds.
-//
-// Neighbouring ranges mostly share all replicas but one. So the end of a range rarely keeps its
-// bucket from being confirmed.
-func (c *listAttempt) confirms(typ string, bucket protocol.TokenRange, ends []ring.Token, held []bucketSum,
-	sum protocol.Sum,
-) bool {
-	agrees := func(id string, gains bool) bool {
-		var own protocol.Sum
-		if i := slices.IndexFunc(held, func(x bucketSum) bool { return x.member == id }); i >= 0 {
-			own = held[i].sum
-		}
-		return own == sum && c.countsInQuorum(id, gains)
-	}
-	for i, _ := slices.BinarySearch(ends, bucket.First); i < len(ends) && ends[i] < bucket.Last; i++ {
-		if !majority(c.replicaSetsAt(typ, ends[i]), agrees) {
-			return false
-		}
-	}
-	return majority(c.replicaSetsAt(typ, bucket.Last), agrees)
-}
-
-// fingerprintOf combines the sums of a bucket's groups, so the result depends neither on the ring
-// nor on replica counts. It is hashed because sums must not leave the members: whoever knows many
-// can compute a set of copies whose hashes cancel out.
-func fingerprintOf(b snapshot.Bucket, sources []bucketSum) *snapshot.Fingerprint {
-	var total protocol.Sum
-	for _, x := range sources {
-		total = total.Xor(x.sum)
-	}
-	hash := sha256.Sum256(binenc.AppendNumber(binenc.AppendNumber(nil, total[0]), total[1]))
-	return &snapshot.Fingerprint{Bucket: b, Hash: [16]byte(hash[:])}
-}
-
-// findUnchanged marks and returns the buckets whose keys the base snapshot has.
-func (s *snapshotRead) findUnchanged() (unchanged []snapshot.Bucket) {
-	for _, known := range s.query.Known {
-		plan := s.planOf(known.Bucket)
-		isSame := plan != nil && plan.fingerprint != nil && plan.fingerprint.Hash == known.Hash
-		mayHaveExpired := known.Expires != 0 && due.Wall(known.Expires) <= s.attempt.now
-		if isSame && !mayHaveExpired {
-			plan.isUnchanged = true
-			plan.fingerprint.Expires = known.Expires
-			unchanged = append(unchanged, known.Bucket)
-		}
-	}
-	return unchanged
 }
 
 // readConfirmed reads the changed buckets with confirmed sums from their sources.

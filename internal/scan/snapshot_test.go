@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +16,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/peer"
 	"chainmail/internal/snapshot"
+	"chainmail/internal/test/testenv"
 	"chainmail/ring"
 	"chainmail/rpc"
 )
@@ -115,6 +118,31 @@ func TestSumNeedsMajorityOfEachRange(t *testing.T) {
 		c.answers[id] = &copyList{answerHead: answerHead{FillState: protocol.FillState{Holds: true}}}
 		if got, want := c.confirms("kv", all, c.rangeEnds(), nil, protocol.Sum{}), i == 2; got != want {
 			t.Errorf("with %d of 4 members: got %t, want %t", i+1, got, want)
+		}
+	}
+}
+
+// A planner that remembers its last confirmation decides each bucket like a new one.
+func TestPlanDoesNotDependOnEarlierBuckets(t *testing.T) {
+	r := rand.New(rand.NewPCG(testenv.Seed(t), 0))
+	for _, next := range []string{"abcd", "bcd"} {
+		c := attemptOn(t, "abcd", next)
+		c.types = []string{"kv", "single"}
+		c.placement.Replicas["single"] = 1
+		for _, id := range strings.Split("abcd", "") {
+			c.answers[id] = &copyList{answerHead: answerHead{FillState: protocol.FillState{Holds: true, Gained: true}}}
+		}
+		p := planner{attempt: c, ends: c.rangeEnds(), sources: []bucketSum{}}
+		for _, end := range p.ends {
+			for b := snapshot.BucketOf(end) - 24; b < snapshot.BucketOf(end)+24; b++ {
+				group := r.IntN(8) / 7
+				p.held = []bucketSum{{member: "a", group: group, sum: protocol.Sum{1}},
+					{member: "bbbbbbcd"[r.IntN(8):][:1], group: group, sum: protocol.Sum{1, r.Uint64N(8) / 7}}}
+				fresh := planner{attempt: c, ends: p.ends, held: p.held, sources: []bucketSum{}}
+				if got, want := p.plan(b), fresh.plan(b); !reflect.DeepEqual(got, want) {
+					t.Fatalf("bucket %d with %v: got %+v, want %+v", b, p.held, got, want)
+				}
+			}
 		}
 	}
 }

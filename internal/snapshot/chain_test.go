@@ -207,6 +207,22 @@ func TestChain(t *testing.T) {
 	}
 }
 
+func TestQueryCoversTwiceThePreviousPage(t *testing.T) {
+	base := make([]Fingerprint, bucketCount)
+	for i := range base {
+		base[i].Bucket = Bucket(i)
+	}
+	for _, x := range []struct{ previous, from, wantKnown Bucket }{
+		{80, 80, 8}, {0, 80, 168}, {0, bucketCount / 2, maxKnown}, {0, bucketCount - 8, 8},
+	} {
+		from := raw.SnapshotQuery{From: raw.SnapshotCursor{Token: x.from.Start().At}}
+		q := NewQuery(from, base).narrowed(x.previous.Start().At)
+		if want := base[x.from:][:x.wantKnown]; !slices.Equal(q.Known, want) || q.Last != want[len(want)-1].Bucket.Tokens().Last {
+			t.Errorf("%+v: got %d fingerprints up to token %x", x, len(q.Known), uint64(q.Last))
+		}
+	}
+}
+
 func TestChainNeedsItsOwnFiles(t *testing.T) {
 	m := newModel(t, upgrade.BucketDigests)
 	m.put("k", "1")

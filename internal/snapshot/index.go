@@ -98,7 +98,11 @@ func (h bucketHashes) over(older bucketHashes) bucketHashes {
 	return bucketHashes{overlay(h.fingerprints, older.fingerprints), overlay(h.digests, older.digests)}
 }
 
+// overlay may return one of its arguments.
 func overlay(newer, older []Fingerprint) []Fingerprint {
+	if len(newer) == 0 {
+		return older
+	}
 	out := make([]Fingerprint, 0, max(len(newer), len(older)))
 	pairByBucket(newer, older, func(n, o *Fingerprint) { out = append(out, *cmp.Or(n, o)) })
 	return out

@@ -61,6 +61,8 @@ type Fingerprint struct {
 // AppendFingerprints encodes fingerprints, which are sorted by bucket. Each has its bucket (varint),
 // its hash and its time of expiry (varint).
 func AppendFingerprints(dst []byte, all []Fingerprint) []byte {
+	const usualSize = 3 + 16 + 1
+	dst = slices.Grow(dst, len(all)*usualSize)
 	for _, f := range all {
 		dst = append(binenc.AppendNumber(dst, uint64(f.Bucket)), f.Hash[:]...)
 		dst = binenc.AppendNumber(dst, f.Expires)
@@ -93,8 +95,8 @@ type Query struct {
 	Known []Fingerprint
 }
 
-// maxKnown bounds the fingerprints in a Query. A page of small keys covers about that many buckets.
-const maxKnown = 2048
+// maxKnown bounds the fingerprints in a Query. They take at most 600 KB in JSON.
+const maxKnown = 16 << 10
 
 // NewQuery returns the Query for a page. base has all fingerprints of the base snapshot, if any.
 func NewQuery(q raw.SnapshotQuery, base []Fingerprint) Query {
@@ -104,6 +106,19 @@ func NewQuery(q raw.SnapshotQuery, base []Fingerprint) Query {
 		return Query{SnapshotQuery: q, Last: math.MaxUint64, Known: known}
 	}
 	return Query{SnapshotQuery: q, Last: known[maxKnown].Bucket.Tokens().First - 1, Known: known[:maxKnown]}
+}
+
+// narrowed returns q for at most twice the tokens of the previous page, which began at the token previous.
+// Pages are long where little has changed. Elsewhere, most fingerprints and sums would be sent in vain.
+func (q Query) narrowed(previous uint64) Query {
+	from := q.From.Token
+	width := from - previous
+	if len(q.Known) == 0 || width >= (uint64(q.Last)-from)/2 {
+		return q
+	}
+	q.Last = BucketOf(ring.Token(from + 2*width)).Tokens().Last
+	q.Known = q.Known[:sort.Search(len(q.Known), func(i int) bool { return q.Known[i].Bucket.Tokens().First > q.Last })]
+	return q
 }
 
 // Page answers a Query. It has all keys between Query.From and Next, except those of the

@@ -109,9 +109,9 @@ func (s *Saver) Save(ctx context.Context, src Source, running uint64, w io.Write
 
 func (s *Saver) copyPages(ctx context.Context, src Source, running uint64, out *Writer) error {
 	known := s.base.knownTo(s.Head)
-	q := raw.SnapshotQuery{Snapshot: running, Types: s.Head.SavedTypes}
+	q := NewQuery(raw.SnapshotQuery{Snapshot: running, Types: s.Head.SavedTypes}, known)
 	for keys := 0; ; {
-		page, err := src.ReadChanges(ctx, NewQuery(q, known))
+		page, err := src.ReadChanges(ctx, q)
 		if err != nil {
 			return err
 		}
@@ -122,7 +122,9 @@ func (s *Saver) copyPages(ctx context.Context, src Source, running uint64, out *
 			// The loop would ask for the same page forever.
 			return fmt.Errorf("a member's page does not advance beyond token %016x; see: cluster members", q.From.Token)
 		}
+		previous := q.From.Token
 		q.From = page.Next
+		q = NewQuery(q.SnapshotQuery, known).narrowed(previous)
 		keys += len(page.Keys)
 		if s.Progress != nil {
 			s.Progress(keys, int(q.From.Token/(math.MaxUint64/100)))

@@ -49,6 +49,7 @@ func NewWriter(w io.Writer, h Head, base *Index) *Writer {
 		base = new(Index)
 		out.blockBytes = fullBlockBytes
 	}
+	out.fingerprints = make([]Fingerprint, 0, len(base.fingerprints))
 	out.end.BaseSHA256 = base.End.SHA256
 	if h.hasIndex() {
 		out.diff = newBucketDiff(out, base.bucketHashes)

@@ -79,3 +79,7 @@ const Erasure = 4
 // LastingPlans is the cluster version from which a plan stays valid when a snapshot or a pause raises the
 // placement version. An older member would reject the change that the others apply.
 const LastingPlans = 4
+
+// PackedSums is the cluster version from which a snapshot sends sums and fingerprints as bytes, and asks for the
+// sums of many buckets at once. An older member would refuse such a request for a page.
+const PackedSums = 4
