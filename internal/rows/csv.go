@@ -205,7 +205,7 @@ func (c *CSV) Notes() []string {
 		notes = append(notes, fmt.Sprintf("the key in %v looks like a number that a spreadsheet has rounded; "+
 			"if so, open the original with that column as text", c.rounded))
 	}
-	if totalLabel.MatchString(c.lastKey.text) && !c.isExport() {
+	if totalLabel.MatchString(c.lastKey.text) {
 		notes = append(notes, fmt.Sprintf("line %d is read as a row with the key %q; if it has sums, delete it",
 			c.lastKey.line, c.lastKey.text))
 	}

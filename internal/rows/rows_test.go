@@ -149,6 +149,7 @@ func TestExportFiles(t *testing.T) {
 		a + "\n{\"key\":\"B\xe4r\",\"value\":\"\"}":       "f:2: the text is not valid UTF-8",
 		a + "\n" + `{"key":"\ud83d","value":""}`:          "f:2: a string has half of a surrogate pair",
 		a + "\n\n" + `{"key":"b","value":"2","ttl":"1h"}`: `f:3: unknown field "ttl"`,
+		`{"key":"b","value":"","expires":"2030-01-01"}`:   `f:1: "2030-01-01" is no time such as "2024-12-31T23:59:00Z"`,
 		a + "\n" + `{"key":"b","val`:                      "f:2: the file ends within this object",
 		`{"key":"b",` + "\n" + a:                          "f:1: in the object up to line 2: invalid character",
 		`{"key":"b","value":2}`:                           `f:1: a number does not fit`,

@@ -166,6 +166,12 @@ func TestTableMatchesColumnsToFields(t *testing.T) {
 	}
 }
 
+func TestTableNotesSumsUnderAnExport(t *testing.T) {
+	if _, notes, err := readTable("_key,count\na,1\nTotal,1\n", "", people); !strings.Contains(notes, `the key "Total"`) {
+		t.Errorf("got %q, %v, want a note on the last row", notes, err)
+	}
+}
+
 func TestTableMatchesNamesOfSeveralWords(t *testing.T) {
 	l := Layout{State: schema.ColumnsOf(reflect.TypeFor[struct{ FirstName, EMail, Email string }]())}
 	for header, want := range map[string]string{

@@ -247,9 +247,9 @@ func isBehindPointer(t reflect.Type, index []int) bool {
 	return false
 }
 
-// Explain rewrites a type mismatch or unknown-field error of encoding/json without Go terms. The
-// result says what is wrong, and what the JSON for type t should look like. Other errors are
-// returned unchanged.
+// Explain rewrites an error of encoding/json about a type mismatch, a time or an unknown field without
+// Go terms. The result says what is wrong, and what the JSON for type t should look like. Other errors
+// are returned unchanged.
 func Explain(err error, t reflect.Type) error {
 	write := Of(t).String()
 	if write == "-" {
@@ -260,6 +260,9 @@ func Explain(err error, t reflect.Type) error {
 
 // Suggest is like Explain, but takes the text that shows what to write.
 func Suggest(err error, write string) error {
+	if notTime, ok := errors.AsType[*time.ParseError](err); ok {
+		return fmt.Errorf(`%.40q is no time such as "2024-12-31T23:59:00Z"`, notTime.Value)
+	}
 	var mismatch *json.UnmarshalTypeError
 	what, unknown := strings.CutPrefix(err.Error(), "json: ")
 	switch {
