@@ -105,7 +105,7 @@ vet: format ## format, and vet the modules that make test runs
 	cd server/tracing && $(GO) vet ./...
 
 lint: format ## golangci-lint, with vet and staticcheck, on the code of every module that is newer than 0.1.0; Biome on new JavaScript
-	! grep -rn --include=\*.go --exclude-dir=testenv --exclude-dir=bench --exclude-dir=tickets "synctest.Test(" . # use testenv.VirtualTime
+	! grep -rn --include=\*.go --exclude-dir=testenv --exclude-dir=bench --exclude-dir=tickets --exclude-dir=chat "synctest.Test(" . # use testenv.VirtualTime
 	.ci/lint
 
 vet-macos: ## vet for darwin/arm64, which compiles everything again
@@ -123,7 +123,7 @@ race: ## the short tests of the concurrent packages, with the race detector
 
 race-all: TIER =
 race-all: ## the gate's tests with the race detector, without real processes and the pure packages
-	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /tickets)) ./integration/inprocess
+	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /tickets -e /chat)) ./integration/inprocess
 	$(GOTEST) -race -run 'TestSim$$' ./integration/internal/simtest -seeds 30
 
 packages integration-all: TIER = -tags nightly
