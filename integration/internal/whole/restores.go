@@ -196,8 +196,12 @@ func (c *cashier) restoreEverything() {
 func (w *world) giveUpKeptKeys() {
 	w.operate("declare lost", func(ctx context.Context, c *coordinator.Coordinator) error {
 		var q admin.LossRequest
-		for _, k := range c.Placement().Kept {
-			q.Members = append(q.Members, k.Member)
+		p := c.Placement()
+		for _, k := range p.Kept {
+			// A member that is back stays in the list until the later ones are released.
+			if m, _ := p.Member(k.Member); m.Down {
+				q.Members = append(q.Members, k.Member)
+			}
 		}
 		if len(q.Members) == 0 {
 			return nil
