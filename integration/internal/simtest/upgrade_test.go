@@ -84,6 +84,7 @@ func withOlder(t *testing.T, release process.Release) string {
 				}
 				return []byte(`"` + here + "/older/" + name)
 			})
+			added[self+"older.go"] += pairs(path.Base(pkg), string(text))
 			added[path.Join(self, "older", path.Base(pkg), filepath.Base(file))] = string(text)
 		}
 	}
@@ -92,4 +93,16 @@ func withOlder(t *testing.T, release process.Release) string {
 		t.Fatal(err)
 	}
 	return list
+}
+
+// pairs returns code that pairs the inputs and effects in a file of the older package pkg with those of this build.
+func pairs(pkg, text string) (code string) {
+	for _, m := range regexp.MustCompile(`func \(\*(\w+)\) Is(Input|Effect)\(\)`).FindAllStringSubmatch(text, -1) {
+		from, to := pkg+"."+m[1], "old"+pkg+"."+m[1]
+		if m[2] == "Effect" {
+			from, to = to, from
+		}
+		code += fmt.Sprintf("func init() { pair[%s, %s]() }\n", from, to)
+	}
+	return code
 }

@@ -27,18 +27,13 @@ func init() {
 		}
 		return all
 	}
-	for _, x := range []any{oldcore.PlacementChanged{}, oldcore.Recv{}, oldcore.Group{}, oldcore.Call{},
-		oldprotocol.Executed{}, oldcore.Tick{}, oldcore.Abandon{},
-		oldcore.Again{}, oldcore.Loaded{}, oldcore.PeerLost{}, oldcore.AnswersLost{}, oldcore.ReachChanged{},
-		oldcore.SaveMemory{}, oldcore.Throttle{}, oldcore.SetLimits{},
-		core.Corrupt{}, core.Persist{}, core.Send{}, core.Reply{}, protocol.Execute{}, protocol.Ended{},
-		core.Load{}, core.ReadFailed{}, core.Report{}, core.WantPlacement{}, core.Note{}, protocol.Committed{}, core.Span{}} {
-		counterparts[reflect.TypeOf(x).Name()] = reflect.TypeOf(x)
-	}
 }
 
-// counterparts has the inputs of the older build and the effects of this one, by name.
-var counterparts = map[string]reflect.Type{}
+// counterparts maps the inputs of this build to those of the older one, and its effects to those of this
+// one. withOlder adds a call of pair for each that the older build has.
+var counterparts = map[reflect.Type]reflect.Type{}
+
+func pair[From, To any]() { counterparts[reflect.TypeFor[From]()] = reflect.TypeFor[To]() }
 
 // oldStorage lets the older build read the store of this one.
 type oldStorage struct{ protocol.Storage }
@@ -99,11 +94,11 @@ func convert(to, from reflect.Value) {
 	switch {
 	case from.IsZero():
 	case from.Kind() == reflect.Interface && from.Type() != to.Type(): // an input or an effect
-		name := from.Elem().Type().Elem().Name()
-		if counterparts[name] == nil {
-			panic("add " + name + " to counterparts in testdata/older.go")
+		kind := from.Elem().Type().Elem()
+		if counterparts[kind] == nil {
+			panic("the older build has no " + kind.Name())
 		}
-		to.Set(reflect.New(counterparts[name]))
+		to.Set(reflect.New(counterparts[kind]))
 		convert(to.Elem().Elem(), from.Elem().Elem())
 	case from.CanConvert(to.Type()):
 		to.Set(from.Convert(to.Type()))
