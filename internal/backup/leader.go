@@ -204,6 +204,10 @@ func (l *leader) prune(ctx context.Context, c *Catalog) error {
 	if err := l.verify(ctx, c, successor); err != nil {
 		return fmt.Errorf("expired backups are kept, because %s cannot be verified: %w", successor.Name(), err)
 	}
+	// A restore may have begun since the newest backup, above all during that read, and may need an expired one.
+	if isRestoring(l.member.Placement()) {
+		return nil
+	}
 	// The newest go first, so that an interruption leaves no backup without its base.
 	for _, b := range slices.Backward(expired) {
 		if err := l.dest.Delete(ctx, c.path(b)); err != nil {

@@ -239,6 +239,17 @@ func TestBackupsDuringARestoreAreMarkedAndExpireNothing(t *testing.T) {
 }
 
 // A copy of the cluster has its ID, and so its directory.
+func TestRestoreThatBeginsAfterABackupStopsExpiry(t *testing.T) {
+	withCluster(t, Policy{Every: time.Minute, Full: time.Minute, Keep: time.Second}, func(t *testing.T, c *cluster) {
+		c.inject("ReadAt", func() error { // the leader verifies the second backup
+			c.locked(func() { c.placement.Delivery.Restores = []membership.RunningRestore{{ID: "r"}} })
+			return nil
+		})
+		time.Sleep(time.Minute)
+		c.expect("FF")
+	})
+}
+
 func TestBackupsOfACopyDoNotCount(t *testing.T) {
 	withCluster(t, threes, func(t *testing.T, c *cluster) {
 		own := c.catalog().Newest()
