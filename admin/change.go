@@ -29,7 +29,7 @@ type ChangeRequest struct {
 	// Accept has the names of the warnings that do not stop the change, such as WarnReplicas.
 	Accept        []string `json:"accept,omitempty"`
 	Release       bool     `json:"release,omitempty"`         // move keys off removed members that have returned
-	ExpectVersion uint64   `json:"expect_version,omitempty"`  // the required placement version; 0: any
+	ExpectVersion uint64   `json:"expect_version,omitempty"`  // version of the reviewed ChangePlan; 0: any
 	Key           string   `json:"idempotency_key,omitempty"` // idempotency key; "": none
 	Retarget      bool     `json:"retarget,omitempty"`        // replace the running change
 	By            string   `json:"by,omitempty"`              // who asked for it; informational only

@@ -99,7 +99,7 @@ func changeApplyCmd(c *cli) *cobra.Command {
 	var f changeFlags
 	cmd := newCommand("apply [plan.json]", cobra.MaximumNArgs(1), "Submit one change, which may add and remove several members")
 	f.bind(cmd)
-	expect := cmd.Flags().Uint64("expect-version", 0, "refuse the change if the placement has another version")
+	expect := cmd.Flags().Uint64("expect-version", 0, "refuse the change if the plan for this placement version is outdated")
 	key := cmd.Flags().String("idempotency-key", "", "a repeat with the same key returns the same change")
 	detach := cmd.Flags().Bool("detach", false, "return as soon as the change is in the log, instead of showing its progress")
 	ifShrinking := cmd.Flags().Bool("if-shrinking", false,
@@ -135,7 +135,7 @@ func changeApplyCmd(c *cli) *cobra.Command {
 }
 
 // requestToApply returns the change request to apply: from the saved plan in args[0], or from the
-// flags if args is empty. A saved plan applies only to the placement version for which it was made.
+// flags if args is empty. The cluster refuses a saved plan that is outdated.
 func (f *changeFlags) requestToApply(c *cli, args []string) (admin.ChangeRequest, error) {
 	if len(args) == 0 {
 		return f.request()

@@ -30,7 +30,7 @@ func declareLostCmd(c *cli) *cobra.Command {
 		"that are down are removed from the ring or started again."
 	cmd.Flags().StringVar(&q.Why, "why", "", "the reason; the log keeps it")
 	cmd.Flags().StringVar(&q.By, "by", q.By, "who decides; the log keeps it")
-	cmd.Flags().Uint64Var(&q.ExpectVersion, "expect-version", 0, "refuse the command if the placement has another version")
+	cmd.Flags().Uint64Var(&q.ExpectVersion, "expect-version", 0, "refuse the command if the plan for this placement version is outdated")
 	plan := cmd.Flags().Bool("plan", false, "show what would be given up, without changing anything")
 	c.addYesFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, ids []string) error {
