@@ -65,12 +65,6 @@ func (t *TableWriter) Write(object []byte) error {
 // Flush writes what is still buffered.
 func (t *TableWriter) Flush() error { return t.out.Flush() }
 
-// Fits reports whether a TableWriter can write a JSON value into the column c.
-func Fits(c schema.Column, value json.RawMessage) bool {
-	_, fits := formatCell(c, value)
-	return fits
-}
-
 // formatCell returns the cell for a value, which is nil if it is absent, and reports whether it is read back
 // equal.
 func formatCell(c schema.Column, value json.RawMessage) (cell string, fits bool) {
