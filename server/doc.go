@@ -46,7 +46,8 @@
 //	export.go, import.go                    the export and import of actors and kv
 //	watch.go, log.go, index.go              watch, actors log and index
 //	messages.go, workflow.go, topic.go      messages, workflow and topic
-//	snapshot.go, restore.go                 snapshot
+//	snapshot.go, verify.go, restore.go      snapshot save and abort; verify; restore
+//	snapshotinput.go                        snapshots from standard input or from a bucket
 //	restorepause.go                         what a restore pauses
 //	backups.go                              snapshot list
 //	backupchoice.go                         the choice among scheduled backups

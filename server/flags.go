@@ -5,6 +5,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -102,4 +103,21 @@ func (f durationFlag) Set(value string) error {
 		return errors.New("write a duration that is not negative, such as 500ms, 30s, 2h or 7d")
 	}
 	return f.Value.Set(d.String())
+}
+
+// bulkTimeout is the default timeout of each request of commands that may move much data; see cli.walk.
+const bulkTimeout = 10 * time.Minute
+
+// addTimeoutFlag replaces the global --timeout with one that has the default d, also in the help.
+func (c *cli) addTimeoutFlag(cmd *cobra.Command, d time.Duration) {
+	timeout := cmd.Flags().Duration("timeout", d, "how long to wait")
+	cmd.PreRun = func(*cobra.Command, []string) { c.timeout = *timeout }
+}
+
+// defaultTimeout is like addTimeoutFlag, for a default that is chosen while the command runs. It does
+// nothing if the user has passed --timeout.
+func (c *cli) defaultTimeout(cmd *cobra.Command, d time.Duration) {
+	if !cmd.Flags().Changed("timeout") {
+		c.timeout = d
+	}
 }

@@ -19,25 +19,8 @@ import (
 	"chainmail/internal/rows"
 )
 
-// bulkTimeout is the default timeout of each request of commands that may move much data; see cli.walk.
-const bulkTimeout = 10 * time.Minute
-
 // importBatchTimeout is the default timeout of each batch of an import, the same as for a restore.
 const importBatchTimeout = 2 * time.Minute
-
-// addTimeoutFlag replaces the global --timeout with one that has the default d, also in the help.
-func (c *cli) addTimeoutFlag(cmd *cobra.Command, d time.Duration) {
-	timeout := cmd.Flags().Duration("timeout", d, "how long to wait")
-	cmd.PreRun = func(*cobra.Command, []string) { c.timeout = *timeout }
-}
-
-// defaultTimeout is like addTimeoutFlag, for a default that is chosen while the command runs. It does
-// nothing if the user has passed --timeout.
-func (c *cli) defaultTimeout(cmd *cobra.Command, d time.Duration) {
-	if !cmd.Flags().Changed("timeout") {
-		c.timeout = d
-	}
-}
 
 // afterProxyHint returns the advice to repeat a command that has failed with err. If a proxy would refuse
 // it again, the remedy for that comes first.
