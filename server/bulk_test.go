@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
@@ -39,6 +40,24 @@ func (m *overloadedMembers) RoundTrip(r *http.Request) (*http.Response, error) {
 	out.WriteHeader(http.StatusTooManyRequests)
 	json.NewEncoder(out).Encode(api.Problem{Type: "urn:chainmail:problem:overloaded", Code: "overloaded", Detail: "too many large requests"})
 	return out.Result(), nil
+}
+
+func TestBulkCommandsShowProgress(t *testing.T) {
+	t.Chdir(t.TempDir())
+	inScene(t, 1, func(t *testing.T, s *scene) {
+		s.do("cluster kv put k v")
+		s.do("cluster snapshot save saved")
+		for _, line := range []string{"kv export --output export", "kv import export", "actors export kv --output export.csv",
+			"actors import kv export.csv", "actors list kv", "snapshot verify saved", "snapshot restore saved"} {
+			var msgs strings.Builder
+			c := cliOver(s, io.Discard, &msgs)
+			c.lastProgress = time.Now().Add(-progressInterval) // as if it had run for that long
+			code := c.run(t.Context(), strings.Fields(line+" --http-addr inside://localhost"))
+			if code != exitOK || strings.Count(msgs.String(), " so far") != 1 {
+				t.Errorf("%s: got code %d and %q, want one message about its progress", line, code, &msgs)
+			}
+		}
+	})
 }
 
 func TestBulkCommandsWaitOutOverload(t *testing.T) {

@@ -66,11 +66,16 @@ func (tcpNetwork) newTransport(c *tls.Config) *http.Transport {
 
 func newCLI(name string, p Program, stdin io.Reader, stdout, stderr io.Writer) *cli {
 	c := &cli{name: name, program: p, stdin: input{stdin, isTTY(stdin)}, stdout: stdout, stderr: stderr, network: tcpNetwork{}}
-	if isTTY(stdout) { // stored text must not control it
-		c.isTerminal = true
-		c.stdout = printable{stdout}
+	if isTTY(stdout) {
+		c.writeToTerminal()
 	}
 	return c
+}
+
+// writeToTerminal notes that stdout is a terminal, and keeps stored text from controlling it.
+func (c *cli) writeToTerminal() {
+	c.isTerminal = true
+	c.stdout = printable{c.stdout}
 }
 
 const (

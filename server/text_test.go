@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -42,6 +43,25 @@ func TestKeysCannotControlTheTerminal(t *testing.T) {
 			t.Errorf("%q prints %q", x.args, text[i:])
 		}
 	}
+}
+
+func TestValuesAreEscapedOnlyOnATerminal(t *testing.T) {
+	inScene(t, 1, func(t *testing.T, s *scene) {
+		const control = "\u009b2J" // JSON leaves it as it is
+		s.do("cluster kv put k " + control + "\x1b")
+		for _, line := range []string{"kv get k", "kv export", "actors export kv", "actors export kv --csv"} {
+			if piped := s.do("cluster " + line); !strings.Contains(piped, control) {
+				t.Errorf("%s: got %q in a pipe, want the value as it is", line, piped)
+			}
+			var out strings.Builder
+			c := cliOver(s, &out, io.Discard)
+			c.writeToTerminal()
+			code := c.run(t.Context(), strings.Fields(line+" --http-addr inside://localhost"))
+			if code != exitOK || !strings.Contains(out.String(), "2J") || strings.ContainsAny(out.String(), "\u009b\x1b") {
+				t.Errorf("%s: got code %d and %q on a terminal, want the value with escapes", line, code, &out)
+			}
+		}
+	})
 }
 
 // The rows of a plan's table add up to its total, also if a step is summarized or moves nothing.

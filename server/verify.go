@@ -123,10 +123,13 @@ func (c *cli) verify(path string, hasMethod snapshot.HasMethod, want func(snapsh
 	}
 	defer in.Close()
 	x := &content{File: path, Head: in.Head, Types: []typeContent{}}
+	keys := 0
 	for k, err := range in.Converted(hasMethod) {
 		if err != nil {
 			return nil, badSnapshot(err)
 		}
+		keys++
+		c.progress("%d keys verified so far", keys)
 		if want(k) {
 			x.add(k)
 		}
