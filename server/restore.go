@@ -29,8 +29,11 @@ type restored struct {
 	Written int `json:"written"`
 	Same    int `json:"same"`
 	// Kept has the keys that have another state and were not replaced, as TYPE/KEY, sorted.
-	Kept    []string `json:"kept"`
-	Seconds float64  `json:"seconds"`
+	Kept []string `json:"kept"`
+	// Parts counts the outcome records and log segments that were written. They are keys only to the store, so
+	// Written and Same leave them out.
+	Parts   int     `json:"parts"`
+	Seconds float64 `json:"seconds"`
 
 	missing []string // members that keys are pinned to, but that the cluster does not have
 	flaw    error    // see content.flaw
@@ -90,9 +93,10 @@ func overwriteQuestion(keys []string) string {
 }
 
 func restoreTable(w io.Writer, r restored, o api.RestoreOptions) {
-	written, differing := fmt.Sprintf("restored in %.1f s", r.Seconds), "kept"
+	written, elapsed, differing := "restored", fmt.Sprintf(" in %.1f s", r.Seconds), "kept"
 	if o.DryRun {
 		written = "would be restored"
+		elapsed = ""
 		differing = "would be kept"
 		if o.Overwrite {
 			differing = "would be replaced"
@@ -101,7 +105,10 @@ func restoreTable(w io.Writer, r restored, o api.RestoreOptions) {
 	for _, key := range r.Kept {
 		fmt.Fprintf(w, "%s: %s\n", differing, oneLine(key))
 	}
-	fmt.Fprintln(w, plural.Of(r.Written, "key", "keys"), written)
+	fmt.Fprintln(w, plural.Of(r.Written, "key", "keys"), written+elapsed)
+	if r.Parts > 0 {
+		fmt.Fprintln(w, plural.Of(r.Parts, "log segment or outcome record", "log segments or outcome records"), written)
+	}
 	fmt.Fprintln(w, plural.Of(r.Same, "key", "keys"), "had the same state already")
 	if len(r.Kept) > 0 {
 		fmt.Fprintln(w, plural.Of(len(r.Kept), "key", "keys"), "with another state", differing)
@@ -267,6 +274,7 @@ type restorer struct {
 
 	mu   sync.Mutex
 	done restored
+	sent int // keys of any type
 }
 
 // restoreAll restores the keys of a verified file that want selects, under r.pause.
@@ -376,11 +384,17 @@ func (r *restorer) send(ctx context.Context, keys []snapshot.Key, o api.RestoreO
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.done.Written += n.Written
-	r.done.Same += n.Same
+	// restoreAll sends records and segments in passes of their own, so the first key stands for its batch.
+	if typ := keys[0].Type; protocol.IsRecordType(typ) || protocol.IsSegmentType(typ) {
+		r.done.Parts += n.Written
+	} else {
+		r.done.Written += n.Written
+		r.done.Same += n.Same
+	}
 	for _, i := range n.Kept {
 		r.done.Kept = append(r.done.Kept, keys[i].Type+"/"+keys[i].Key)
 	}
-	r.progress("%d keys so far", r.done.Written+r.done.Same+len(r.done.Kept))
+	r.sent += len(keys)
+	r.progress("%d keys, segments and records so far", r.sent)
 	return nil
 }

@@ -55,13 +55,13 @@ func TestPartialSnapshotsHaveLogs(t *testing.T) {
 
 		s.expect("snapshot restore "+next, exitConflict)
 		want("a", "134")
-		s.expect("snapshot restore --overwrite --yes "+next+" diary a", exitOK, "2 keys restored")
+		s.expect("snapshot restore --overwrite --yes "+next+" diary a", exitOK, "1 key restored", "1 log segment or outcome record restored")
 		want("a", "13")
 		want("b", "25")
 
 		s.Cluster = chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: types})
-		s.expect("snapshot restore "+next+" diary", exitOK, "4 keys restored")
-		s.expect("snapshot restore "+next+" diary", exitOK, "4 keys had the same state")
+		s.expect("snapshot restore "+next+" diary", exitOK, "2 keys restored", "2 log segments or outcome records restored")
+		s.expect("snapshot restore "+next+" diary", exitOK, "2 keys had the same state")
 		add("a", "6")
 		want("a", "136")
 		want("b", "2")

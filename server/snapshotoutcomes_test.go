@@ -75,7 +75,8 @@ func TestPartialSnapshotsHaveOutcomes(t *testing.T) {
 		}
 
 		s = &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1})}
-		s.expect("snapshot restore "+mixed+" counter n", exitOK)
+		s.expect("snapshot restore "+mixed+" counter n", exitOK, "1 key restored", "outcome records restored")
+		s.expect("snapshot restore "+mixed+" counter n", exitOK, "\n1 key had the same state")
 		s.addOnce(0, 2*manyCalls)
 	})
 }
