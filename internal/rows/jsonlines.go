@@ -65,6 +65,8 @@ func notObject(first byte) string {
 	switch first {
 	case '[':
 		return "this is an array; convert it with: jq -c '.[]'"
+	case '_': // as in the header _key,_expires
+		return "this looks like an export as CSV, which \"actors import\" reads with --csv"
 	case ',':
 		return "this one has a comma outside of it"
 	}

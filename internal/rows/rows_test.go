@@ -157,6 +157,7 @@ func TestExportFiles(t *testing.T) {
 		"[\n" + a + "\n]":                                 "f:1: each line must have one JSON object, but this is an array",
 		a + ",\n" + b:                                     "f:1: each line must have one JSON object, but this one has a comma",
 		a + "\nnull":                                      "f:2: each line must have one JSON object",
+		"_key,_expires\n":                                 "--csv",
 		"id,b\n":                                          "--key",
 	} {
 		if got := readExport(strings.NewReader(src)); !strings.Contains(got, want) {
