@@ -3,7 +3,9 @@ package inprocess
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -21,6 +23,7 @@ import (
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
+	"chainmail/internal/upgrade"
 )
 
 // snapshotSeries saves snapshots through member 0, each based on the previous one.
@@ -208,6 +211,59 @@ func TestPagesOfIncrementalSnapshots(t *testing.T) {
 				t.Errorf("%s: got pages of %v keys, want at most %d of about %d", x.name, s.pages, x.maxPages, limit)
 			}
 		}
+	})
+}
+
+// finalizingSource finalizes the upgrade after the first page.
+type finalizingSource struct{ *snapshotSeries }
+
+func (s finalizingSource) ReadChanges(ctx context.Context, q snapshot.Query) (snapshot.Page, error) {
+	if len(s.pages) == 1 {
+		must(member.Of(s.Node(0)).Coordinator.FinalizeUpgrade(ctx))
+		s.Settle()
+	}
+	return s.snapshotSeries.ReadChanges(ctx, q)
+}
+
+// Before upgrade.PackedSums, members end the pages themselves, and the files have no index.
+func TestIncrementalSnapshotsAcrossAnUpgrade(t *testing.T) {
+	released := upgrade.Features
+	defer func() { upgrade.Features = released }()
+	upgrade.Features = released[:upgrade.PackedSums]
+	testenv.VirtualTime(t, func(t *testing.T) {
+		const keys, limit = 60, 10
+		c := chainmailtest.New(t, chainmailtest.Options{})
+		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{"kv"}, limit: limit}
+		change := func(name string, n int) {
+			for i := range n {
+				must(kv.New(c).Put(t.Context(), fmt.Sprint(i), []byte(name)))
+			}
+			must(kv.New(c).Delete(t.Context(), "0"))
+			c.Settle()
+			s.check(name, n)
+			if len(s.pages) > 2*keys/limit {
+				t.Errorf("%s: got pages of %v keys, want each to cover about %d", name, s.pages, limit)
+			}
+		}
+		change("full", keys)
+		change("few", 5)
+
+		upgrade.Features = released
+		for i := range c.Len() {
+			c.Stop(i)
+			c.Restart(i)
+			c.Settle()
+		}
+		base := must(snapshot.Open(filepath.Join(s.dir, s.last)))
+		defer base.Close()
+		saver := must(snapshot.NewSaver(must(s.CurrentPlacement(t.Context())), snapshot.SaveOptions{Only: s.types, Base: must(base.Index())}))
+		s.pages = nil
+		if _, err := saver.Save(t.Context(), finalizingSource{s}, 0, io.Discard); !errors.Is(err, snapshot.ErrFinalized) {
+			t.Fatalf("got %v, want %v", err, snapshot.ErrFinalized)
+		}
+		s.last = ""
+		change("full again", keys)
+		change("few again", 5)
 	})
 }
 

@@ -16,7 +16,7 @@ var Features = []string{
 	2: "rebuilds of changed indexes, states that keep zones and types, outcomes that stay with their effects, " +
 		"compensations that wait for all attempts, and restores from store format 7",
 	3: "logs in the states of actors, and watches that get only the pages that have changed",
-	4: "restores that pause only their types, imports of any type, erasure, and scheduled backups",
+	4: "restores that pause only their types, imports of any type, erasure, and smaller incremental snapshots",
 }
 
 // oldest is the lowest cluster version that this binary supports. It never rises, because what a
