@@ -85,7 +85,7 @@ func testRestore(t *testing.T, file string, values map[string]string, logs saved
 // A generator that ran under an older cluster version would leave the newest format untested.
 func TestSnapshotsHaveFormatOfTheirRelease(t *testing.T) {
 	forEach(t, writers, func(t *testing.T, release process.Release) {
-		format := cmp.Or(map[string]int{"format7": 2, "0.1.0": 2, "0.2.0": 3}[release.Version], 4)
+		format := cmp.Or(map[string]int{"format7": 2, "0.1.0": 2, "0.2.0": 3, "0.4.0": 3}[release.Version], 4)
 		want := fmt.Sprintf("chainmail snapshot %d\n", format)
 		for _, name := range []string{"full.snap", "incremental.snap"} {
 			file, err := fs.ReadFile(openSet(t, release), "pebble/"+name)
@@ -157,6 +157,7 @@ func (c *cluster) checkRestarted() {
 	c.want("outcome of the change", admin.Done)(change.Outcome, err)
 	c.want("members of the change", []string{"m2"})(change.Add, nil)
 	c.awaitReady()
+	c.finishErasure()
 
 	_, stamp, err := c.KV().Get(c.ctx, "greeting")
 	c.want("stamp of kv/greeting", c.facts.Stamp)(stamp, err)

@@ -38,6 +38,9 @@ func (c *cluster) checkStored(values map[string]string) {
 	c.checkMessages()
 	c.checkEvents()
 	c.checkRuns()
+	if c.facts.HasErasures {
+		c.checkErased("zoe")
+	}
 }
 
 func (c *cluster) checkStates() {
@@ -130,21 +133,29 @@ func (c *cluster) checkEvents() {
 	}
 	c.want("events", []string{"0 oslo apples 25000", "1 oslo pears 25000", "2 oslo plums 25000", "3 oslo figs 0"})(got, nil)
 
-	// A restore adds events of its own to a feed, so this reads only those of the set.
-	changes := map[string][]string{}
+	c.want("changes of account/ada", []string{"Oslo0", "Oslo5"})(c.firstChanges("ada", 2))
+	c.want("changes of account/gone", []string{"Rome0", "deleted"})(c.firstChanges("gone", 2))
+}
+
+// firstChanges describes the first n events of an account in the feed. A restore adds events after those of the set.
+func (c *cluster) firstChanges(key string, n int) (changes []string, _ error) {
 	for e, err := range shop.AccountChanges.Read(c.ctx, c, topic.Offsets{0: 0}) {
-		must(c.t, err)
-		change := "deleted"
-		if !e.Value.Deleted {
-			change = fmt.Sprint(e.Value.State.Profile.City, e.Value.State.Balance)
+		switch {
+		case err != nil:
+			return changes, err
+		case e.Key != key:
+		case e.Value.Deleted:
+			changes = append(changes, "deleted")
+		case e.Value.Omitted:
+			changes = append(changes, "omitted")
+		default:
+			changes = append(changes, fmt.Sprint(e.Value.State.Profile.City, e.Value.State.Balance))
 		}
-		changes[e.Key] = append(changes[e.Key], change)
-		if len(changes["ada"]) >= 2 && len(changes["gone"]) >= 2 {
+		if len(changes) == n {
 			break
 		}
 	}
-	c.want("changes of account/ada", []string{"Oslo0", "Oslo5"})(changes["ada"][:2], nil)
-	c.want("changes of account/gone", []string{"Rome0", "deleted"})(changes["gone"], nil)
+	return changes, nil
 }
 
 func (c *cluster) checkRuns() {

@@ -75,6 +75,7 @@ func (g *generator) generate(takesSnapshots bool) {
 			return len(must(filepath.Glob("m?/raft/snapshots/*[0-9]/state.bin"))) >= g.Len()
 		})
 	}
+	g.beginErasure()
 	g.beginChange()
 	g.crash()
 }
@@ -87,6 +88,7 @@ func (g *generator) writeAll(takesSnapshots bool) {
 	g.writeMessages()
 	g.writeEvents()
 	g.writeLogs()
+	g.writeErasure()
 	g.writeRuns()
 	if takesSnapshots {
 		check(shop.Command(g.Node(0), "snapshot", "save", "full.snap"))

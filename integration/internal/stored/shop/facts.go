@@ -21,7 +21,8 @@ type Facts struct {
 	LockToken    uint64            `json:"lock_token"`
 	TakenID      uint64            `json:"taken_id"` // with TakenToken, the receipt of an item of the queue
 	TakenToken   uint64            `json:"taken_token"`
-	HasVisit     bool              `json:"has_visit"` // from 0.2.0 on
+	HasVisit     bool              `json:"has_visit"`    // from 0.2.0 on
+	HasErasures  bool              `json:"has_erasures"` // from 0.5.0 on
 	// LogCursor is that of offset 6 of room/lobby. It is "" in the sets from before logs.
 	LogCursor string `json:"log_cursor"`
 }
