@@ -52,7 +52,7 @@ func (c *cli) fromEnv(cmd *cobra.Command) (err error) {
 }
 
 // mayBeEmpty lists the flags for which an empty value has a meaning, as NAME or as COMMAND NAME.
-var mayBeEmpty = []string{"after", "expect", "prefix", "token", "find from", "find to"}
+var mayBeEmpty = []string{"after", "expect", "prefix", "token", "find from", "find to", "log before"}
 
 // checkFlags refuses empty values, and removes the spaces around the items of lists. An empty value is
 // usually an unset shell variable. It would silently select a default.

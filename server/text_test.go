@@ -140,7 +140,8 @@ func TestNamedCommandsExist(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, m := range quoted.FindAllStringSubmatch(string(text), -1) {
-			args := strings.Fields(m[1])
+			command, _, _ := strings.Cut(m[1], " | ")
+			args := strings.Fields(command)
 			cmd, rest, err := root.Find(args)
 			if err != nil || cmd == root {
 				if strings.HasSuffix(file, ".md") && m[0][0] == '`' {
