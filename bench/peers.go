@@ -14,12 +14,12 @@ import (
 // peers are the other systems that have a program in a module of their own, by its directory.
 var peers = []string{"dbos", "etcd", "nats", "restate"}
 
-// buildPeer builds the program for a peer in dir. That takes minutes, but only the first time.
+// buildPeer builds the program for a peer in dir, with the tools of its module. That takes minutes, but only the first time.
 func buildPeer(name, dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 		return nil
 	}
-	c := exec.Command("go", "build", "-o", filepath.Join(dir, name), ".")
+	c := exec.Command("go", "build", "-o", dir, ".", "tool")
 	c.Dir = name
 	if out, err := c.CombinedOutput(); err != nil {
 		return fmt.Errorf("build the program that measures %s: %w: %s", name, err, out)

@@ -5,7 +5,6 @@ go 1.26.0
 require (
 	chainmail v0.0.0
 	chainmail/bench v0.0.0
-	github.com/nats-io/nats-server/v2 v2.15.3
 	github.com/nats-io/nats.go v1.56.0
 )
 
@@ -15,6 +14,7 @@ require (
 	github.com/klauspost/compress v1.20.4 // indirect
 	github.com/minio/highwayhash v1.0.4 // indirect
 	github.com/nats-io/jwt/v2 v2.8.3 // indirect
+	github.com/nats-io/nats-server/v2 v2.15.3 // indirect
 	github.com/nats-io/nkeys v0.4.17 // indirect
 	github.com/nats-io/nuid v1.0.1 // indirect
 	golang.org/x/crypto v0.58.0 // indirect
@@ -25,3 +25,5 @@ require (
 replace chainmail => ../..
 
 replace chainmail/bench => ../
+
+tool github.com/nats-io/nats-server/v2
