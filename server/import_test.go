@@ -208,6 +208,30 @@ func TestImportCommitsEachRowOnce(t *testing.T) {
 	}, users)
 }
 
+// If an index lagged by a commit, a member that starts could take its own program for a different one.
+func TestImportIndexesALogInTheSameCommit(t *testing.T) {
+	type room struct{ Lines actor.Log[string] }
+	plain, indexed := actor.NewType("plain", actor.Options[room]{}), actor.NewType("indexed", actor.Options[room]{})
+	actor.Index(indexed, "count", func(r *room) []uint64 { return []uint64{r.Lines.Next()} })
+	withTypes(t, func(t *testing.T, s *scene) {
+		file := s.file("f", `{"key":"a","state":{},"logs":{"Lines":{"first":0,"next":1}}}`,
+			`{"key":"a","log":"Lines","entry":{"offset":0,"value":"hello"}}`)
+		commits := func(typ string) uint64 {
+			s.expect("actors import "+typ+" "+file, exitOK, "1 row and 1 entry")
+			page, err := member.Of(s.Any()).List(t.Context(), raw.ListQuery{Type: typ, Limit: 1})
+			if err != nil {
+				t.Fatal(err)
+			}
+			stamp, _ := kinds.ParseStamp(page.Items[0].Stamp)
+			return stamp.Seq
+		}
+		if got, want := commits("indexed"), commits("plain"); got != want {
+			t.Errorf("got %d commits with an index, want %d as without", got, want)
+		}
+		s.expect("index find indexed count 1", exitOK, `"next":1`)
+	}, plain, indexed)
+}
+
 func TestFileWithAnErrorStoresNoState(t *testing.T) {
 	c := newPatrons()
 	flow := workflow.New("flow", func(workflow.Context, int) (int, error) { return 0, nil }, workflow.Options{})

@@ -101,17 +101,7 @@ func (i *instance) importState(ctx *turnCtx, e *protocol.Execute) (*protocol.Exe
 		own, _ := kinds.LastToken(e.State)
 		x.Changes = append(x.Changes, kinds.TokenChange(max(own, token)))
 	}
-	// During a rollout, this program may have another schema version than the one that has made the pages.
-	var st *state
-	err = i.protected("load", func() (err error) {
-		st, changes, err = i.d.loadAndMigrate(e.Key, imported)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	x.Changes = append(x.Changes, changes...)
-	if err := i.updateIndexes(ctx, st, e, x); err != nil {
+	if err := i.indexImported(ctx, imported, e, x); err != nil {
 		return nil, err
 	}
 	work := kinds.NoWork
@@ -125,6 +115,22 @@ func (i *instance) importState(ctx *turnCtx, e *protocol.Execute) (*protocol.Exe
 	x.Reason = stopped
 	i.Discard()
 	return x, nil
+}
+
+// indexImported adds the changes of the indexes to x, which gives the key the state in pages.
+func (i *instance) indexImported(ctx *turnCtx, pages protocol.Pages, e *protocol.Execute, x *protocol.Executed) error {
+	// During a rollout, this program may have another schema version than the one that has made the pages.
+	var st *state
+	var changes []protocol.Change
+	err := i.protected("load", func() (err error) {
+		st, changes, err = i.d.loadAndMigrate(e.Key, pages)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	x.Changes = append(x.Changes, changes...)
+	return i.updateIndexes(ctx, st, e, x)
 }
 
 // UniqueValue is a value of a unique index, in the encoding of Index.Values.

@@ -169,9 +169,5 @@ func (l *Log) checkUnedited(e logs.Entry, text json.RawMessage) error {
 
 // Import passes entries to the log of a key, and returns how many of them it has awaited; see logs.Import.
 func (l *Log) Import(ctx context.Context, s calls.Sender, key string, batches []logs.Batch) (int, error) {
-	appended, err := logs.Import(ctx, s, l.reader(s, key).Key, l.field.name, batches)
-	if err == nil && len(l.d.indexes) > 0 { // an index may depend on the bounds of the log
-		err = l.d.Convert(ctx, s, key)
-	}
-	return appended, err
+	return logs.Import(ctx, s, l.reader(s, key).Key, l.field.name, batches)
 }
