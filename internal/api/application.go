@@ -47,7 +47,7 @@ func ServeMessage[Req, Resp any](
 	h calls.Holder, w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error),
 ) {
 	b := cmp.Or(BudgetOf(h), servingBudget(r))
-	serveJSON(b, maxMessageBody(b), w, r, f)
+	serveJSON(b, maxMessageBody(b, 0), w, r, f)
 }
 
 // CheckRouteKey returns an error if the request has no {key}. The actor would refuse it too, but WriteError

@@ -10,24 +10,23 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/budget"
 )
 
 const (
 	// bodyPatience is how long a body waits for memory.
 	bodyPatience = time.Second
-	// maxBodyValues limits the JSON values in a body. Decoded, a value such as {} can take hundreds of times
-	// its size, so the limit on bytes does not protect the memory.
-	maxBodyValues = 1 << 20
 	// valueBytes estimates the memory of a decoded JSON value, beside its text.
 	valueBytes = 64
 )
 
 // maxMessageBody returns the limit of a body that carries a message. The largest message fits even if each
-// of its bytes is escaped, as in \u0001, unless the member has too little memory to decode that.
-func maxMessageBody(b *budget.Budget) int64 {
+// of its bytes is escaped, as in \u0001, unless the member has too little memory to decode that. The limit
+// is for messages of at least minMessage bytes, even if the member allows only smaller ones.
+func maxMessageBody(b *budget.Budget, minMessage int64) int64 {
 	const escapeBytes, envelopeBytes, memoryDivisor = 6, 64 << 10, 8
-	bytes := escapeBytes*cmp.Or(b.HTTPRequests.MaxMessage.Load(), protocol.DefaultState) + envelopeBytes
+	bytes := escapeBytes*max(cmp.Or(b.HTTPRequests.MaxMessage.Load(), protocol.DefaultState), minMessage) + envelopeBytes
 	if memory := b.HTTPRequests.Memory.Load(); memory > 0 {
 		bytes = min(bytes, memory/memoryDivisor)
 	}
@@ -37,7 +36,7 @@ func maxMessageBody(b *budget.Budget) int64 {
 var (
 	errBodyBudget = errors.New("too many large HTTP requests are in progress; " +
 		"try again later, or raise limits.queued_bytes and limits.memory")
-	errBodyValues = fmt.Errorf("the body has more than %d JSON values; split it into several requests", maxBodyValues)
+	errBodyValues = fmt.Errorf("the body has more than %d JSON values; split it into several requests", codec.MaxJSONValues)
 )
 
 type controllerKey struct{}
@@ -131,53 +130,26 @@ func (b *meteredBody) release() {
 	}
 }
 
-// valueCounter reads JSON text, and fails with errBodyValues beyond maxBodyValues. If it has a body,
+// valueCounter reads JSON text, and fails with errBodyValues beyond codec.MaxJSONValues. If it has a body,
 // it charges the values when the outermost one ends, because only then are they decoded.
 type valueCounter struct {
 	io.Reader
-	body                  *meteredBody // which Reader has the text of; may be nil
-	values, charged       int          // without the outermost one
-	depth                 int          // of arrays and objects
-	isAfterOpening        bool
-	isInString, isEscaped bool
+	codec.JSONCounter
+	body    *meteredBody // which Reader has the text of; may be nil
+	charged int          // of the values
 }
 
 func (c *valueCounter) Read(p []byte) (int, error) {
 	n, err := c.Reader.Read(p)
-	hasEnded := false
-	for _, b := range p[:n] {
-		if c.isAfterOpening && b > ' ' {
-			c.isAfterOpening = false
-			if b != ']' && b != '}' { // no comma announces the first element
-				c.values++
-			}
-		}
-		switch {
-		case c.isEscaped:
-			c.isEscaped = false
-		case b == '\\':
-			c.isEscaped = true
-		case b == '"':
-			c.isInString = !c.isInString
-		case c.isInString:
-		case b == ',':
-			c.values++
-		case b == '[' || b == '{':
-			c.depth++
-			c.isAfterOpening = true
-		case b == ']' || b == '}':
-			c.depth--
-			hasEnded = hasEnded || c.depth == 0
-		}
-	}
-	if c.values >= maxBodyValues {
+	hasEnded := c.Add(p[:n])
+	if c.Values >= codec.MaxJSONValues {
 		return 0, errBodyValues
 	}
 	if c.body != nil && hasEnded {
-		if err := c.body.chargeValues(c.values - c.charged); err != nil {
+		if err := c.body.chargeValues(c.Values - c.charged); err != nil {
 			return 0, err
 		}
-		c.charged = c.values
+		c.charged = c.Values
 	}
 	return n, err
 }

@@ -17,6 +17,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/budget"
 	"chainmail/internal/test/testenv"
 )
@@ -169,7 +170,7 @@ func TestLargestMessageGetsThrough(t *testing.T) {
 		{"text", `"` + strings.Repeat(`\u0001`, size) + `"`, fmt.Sprint(size)},
 		{"bytes", `"` + base64.StdEncoding.EncodeToString(make([]byte, size)) + `"`, fmt.Sprint(size)},
 		{"text", `"` + strings.Repeat("x", 7*maxMessage) + `"`, "the body has more than"},
-		{"list", "[" + strings.Repeat("0,", maxBodyValues) + "0]", "JSON values"},
+		{"list", "[" + strings.Repeat("0,", codec.MaxJSONValues) + "0]", "JSON values"},
 	} {
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "http://localhost/v1/actors/sink/k/"+c.method, strings.NewReader(c.body)))
@@ -186,8 +187,8 @@ func TestValuesAreCounted(t *testing.T) {
 		`[[[{"a": [1]}]]]`:     5,
 	} {
 		c := valueCounter{Reader: strings.NewReader(text)}
-		if _, err := io.ReadAll(&c); err != nil || c.values != want {
-			t.Errorf("%s: got %d values in the outermost one, %v, want %d", text, c.values, err, want)
+		if _, err := io.ReadAll(&c); err != nil || c.Values != want {
+			t.Errorf("%s: got %d values in the outermost one, %v, want %d", text, c.Values, err, want)
 		}
 	}
 }

@@ -133,7 +133,7 @@ func TestLargeValuePassesABodyLimit(t *testing.T) {
 
 	small := compress([]byte(`{"value":"x"}`))
 	for name, body := range map[string][]byte{
-		"too large": compress([]byte(`{"value":"x"` + strings.Repeat(" ", int(maxMessageBody(s.long.budget))) + "}")),
+		"too large": compress([]byte(`{"value":"x"` + strings.Repeat(" ", int(maxMessageBody(s.long.budget, 0))) + "}")),
 		"cut off":   small[:len(small)-1],
 	} {
 		r := httptest.NewRequest(http.MethodPost, "http://localhost/v1/actors/kv/k/put", bytes.NewReader(body))

@@ -23,15 +23,16 @@ type route struct {
 	right         Right
 	// permission returns the actor method whose permission suffices in place of right. It is nil if
 	// none does.
-	permission     func(*http.Request) string
-	query, headers []parameter
-	isBlocking     bool        // a blocking query; see longRequests.block
-	isPartial      bool        // no field of the request's body is required
-	retry          retryPolicy // of the client; requests that modify nothing are always retried
-	maxBodyBytes   int64       // 0: maxBody
-	status         int         // HTTP status on success; 0: 200
-	media          string      // media type of the response; "": JSON, or plain text
-	actions        []string    // path suffixes, as in {id}:pause; each replaces %s in summary
+	permission      func(*http.Request) string
+	query, headers  []parameter
+	isBlocking      bool        // a blocking query; see longRequests.block
+	isPartial       bool        // no field of the request's body is required
+	retry           retryPolicy // of the client; requests that modify nothing are always retried
+	maxBodyBytes    int64       // 0: maxBody
+	minMessageBytes int64       // see maxMessageBody
+	status          int         // HTTP status on success; 0: 200
+	media           string      // media type of the response; "": JSON, or plain text
+	actions         []string    // path suffixes, as in {id}:pause; each replaces %s in summary
 
 	// The remaining fields are set by jsonRoute and rawRoute.
 

@@ -6,6 +6,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/engine/protocol"
 )
 
 // This file declares all routes. To add one, declare it here, write its handler, and run
@@ -365,6 +366,8 @@ var (
 		permission: methodNamed("put"),
 		query:      timeoutOnly,
 		retry:      retryWithKey,
+		// The JSON of a small state may be as long as that of a large one; see host.Type.Export.
+		minMessageBytes: protocol.DefaultState,
 	})
 	ListColumns = jsonRoute((*actorHandlers).columns, route{
 		pattern: "GET /v1/columns/{type}", name: "listColumns", right: Read, tag: keysTag,

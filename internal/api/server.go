@@ -172,7 +172,7 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	}
 	maxBytes := cmp.Or(to.maxBodyBytes, maxBody)
 	if isCall {
-		maxBytes = maxMessageBody(s.long.budget)
+		maxBytes = maxMessageBody(s.long.budget, to.minMessageBytes)
 	}
 	body := meterBody(w, r, &s.long.budget.HTTPRequests.Arrivals, maxBytes)
 	defer body.release()

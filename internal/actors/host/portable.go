@@ -35,7 +35,7 @@ type Portable struct {
 	Logs  map[string]LogSummary `json:"logs,omitempty"`
 	Token uint64                `json:"token,omitempty"` // the last fencing token that the key has issued
 	// Raw has the stored pages of what State cannot express, by the stored names of the fields: hidden fields,
-	// those of other programs, values that JSON would change, and the reminders.
+	// those of other programs, values that JSON would change or make too long, and the reminders.
 	Raw map[string][]byte `json:"raw,omitempty"`
 }
 
@@ -102,7 +102,7 @@ func (d *Type) Columns() []schema.Column {
 }
 
 // Export converts the pages of a key, and returns which entries of its logs belong to them. A state of an
-// earlier schema version is migrated.
+// earlier schema version is migrated. The result fits into one request of an import; see rowBudget.
 func (d *Type) Export(pages map[string][]byte) (p Portable, ranges []LogRange, _ error) {
 	err := try(func() (err error) {
 		if stored, _ := schemaVersionIn(pages); stored != d.SchemaVersion {
@@ -128,6 +128,10 @@ func (d *Type) exportFields(p *Portable, pages map[string][]byte) error {
 	if _, err := schemaVersionIn(pages); err != nil {
 		return err
 	}
+	texts, err := d.fieldTexts(pages)
+	if err != nil {
+		return err
+	}
 	isInState := make(map[string]bool, len(d.plan))
 	state := []byte("{")
 	for i := range d.plan {
@@ -136,10 +140,7 @@ func (d *Type) exportFields(p *Portable, pages map[string][]byte) error {
 			continue
 		}
 		f := d.shownField(d.plan[i], pages)
-		text, err := f.exported()
-		if err != nil {
-			return err
-		}
+		text := texts[i]
 		isInState[f.field.name] = f.survives(text)
 		if !isInState[f.field.name] {
 			text = ifReadable(text)
@@ -160,6 +161,47 @@ func (d *Type) exportFields(p *Portable, pages map[string][]byte) error {
 		}
 	}
 	return nil
+}
+
+// fieldTexts returns the JSON of each field in d.plan. It is nil for one that has none, or that the row has no room for.
+func (d *Type) fieldTexts(pages map[string][]byte) ([]json.RawMessage, error) {
+	texts := make([]json.RawMessage, len(d.plan))
+	var budget rowBudget
+	for i := range d.plan {
+		if d.exportedName(i) == "" {
+			continue
+		}
+		f := d.shownField(d.plan[i], pages)
+		text, err := f.exported()
+		if err != nil {
+			return nil, err
+		}
+		texts[i] = budget.take(text)
+	}
+	return texts, nil
+}
+
+// The stored size does not bound that of the JSON. What a request could not carry is exported only in its stored form.
+const (
+	// maxRowTextBytes is half of the body of an import. The other half is for Portable.Raw.
+	maxRowTextBytes = 3 * protocol.DefaultState
+	// maxRowValues leaves room for the rest of a row, in which each of 10,000 fields may be named three times.
+	maxRowValues = codec.MaxJSONValues - 32<<10
+)
+
+// rowBudget counts the JSON of the values in one row.
+type rowBudget struct{ bytes, values int }
+
+// take counts text and returns it, or returns nil if the row has no room for it.
+func (b *rowBudget) take(text json.RawMessage) json.RawMessage {
+	var counter codec.JSONCounter
+	counter.Add(text)
+	after := rowBudget{b.bytes + len(text), b.values + counter.Values}
+	if after.bytes > maxRowTextBytes || after.values > maxRowValues {
+		return nil
+	}
+	*b = after
+	return text
 }
 
 // put adds an entry to a map that may be nil.
@@ -282,19 +324,16 @@ func (d *Type) importFields(p *Portable, pages map[string][]byte) error {
 		return err
 	}
 	first := maps.Clone(p.First)
+	rawTexts := map[int]json.RawMessage{} // of the fields that are also in Raw, by their index in the plan
 	for i := range d.plan {
 		name := d.exportedName(i)
 		if name == "" {
 			continue
 		}
 		f := d.shownField(d.plan[i], pages)
-		var err error
 		if _, isRaw := p.Raw[f.field.name]; isRaw {
-			err = f.checkUnedited(state[name], first[name])
-		} else {
-			err = f.parse(state[name], first[name])
-		}
-		if err != nil {
+			rawTexts[i] = state[name]
+		} else if err := f.parse(state[name], first[name]); err != nil {
 			return fmt.Errorf("field %s: %w", name, err)
 		}
 		delete(state, name)
@@ -312,7 +351,7 @@ func (d *Type) importFields(p *Portable, pages map[string][]byte) error {
 		}
 		return fmt.Errorf("type %s has no field %.100q; it has %q", d.Name, slices.Min(slices.Collect(maps.Keys(state))), known)
 	}
-	return nil
+	return d.checkUnedited(rawTexts, p.First, pages)
 }
 
 // unpackRaw adds the pages in Portable.Raw to pages.
@@ -359,13 +398,22 @@ func withPage(pages map[string][]byte, ch protocol.Change) map[string][]byte {
 var errEdited = errors.New("it was changed, but raw has its stored form; remove it from raw to import the JSON, " +
 	"which lacks a part of the old value, such as hidden fields or the name of a time zone")
 
-// checkUnedited returns an error unless the pages of a field would be exported as text.
-func (f *ShownField) checkUnedited(text json.RawMessage, first uint64) error {
-	stored, err := f.exported()
-	if err == nil && (!isSameJSON(ifReadable(stored), text) || first != f.first()) {
-		return errEdited
+// checkUnedited returns an error unless an export of pages has the given texts, by their index in d.plan.
+func (d *Type) checkUnedited(texts map[int]json.RawMessage, first map[string]uint64, pages map[string][]byte) error {
+	if len(texts) == 0 {
+		return nil
 	}
-	return err
+	stored, err := d.fieldTexts(pages)
+	if err != nil {
+		return err
+	}
+	for _, i := range slices.Sorted(maps.Keys(texts)) {
+		f, name := d.shownField(d.plan[i], pages), d.exportedName(i)
+		if !isSameJSON(ifReadable(stored[i]), texts[i]) || first[name] != f.first() {
+			return fmt.Errorf("field %s: %w", name, errEdited)
+		}
+	}
+	return nil
 }
 
 // isSameJSON reports whether two texts differ at most in spaces, escapes and the order of members. No text is null.

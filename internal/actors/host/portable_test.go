@@ -235,6 +235,32 @@ func storedAs[S any](t *testing.T, state S) map[string][]byte {
 	return kinds.PagesAfter(protocol.Pages{}.Each(), changes)
 }
 
+// A state within the limits may have more JSON than a request takes.
+func TestEachExportedRowFitsIntoARequest(t *testing.T) {
+	testenv.SkipIfShort(t)
+	type state struct {
+		Flags []bool
+		Text  string
+		Name  string
+	}
+	typ := host.TypeOf(actor.NewType("typ", actor.Options[state]{}))
+	for name, s := range map[string]state{
+		"many values": {Flags: make([]bool, codec.MaxJSONValues), Name: "Ada"},
+		"many bytes":  {Text: strings.Repeat("\xff", protocol.DefaultState-100), Name: "Ada"},
+	} {
+		stored := storedAs(t, s)
+		line := exportLine(t, typ, stored)
+		var counter codec.JSONCounter
+		counter.Add(line)
+		if counter.Values >= codec.MaxJSONValues || len(line) > 6*protocol.DefaultState || !bytes.Contains(line, []byte(`"Ada"`)) {
+			t.Errorf("%s: got %d values in %d bytes, want a row that fits and shows the name", name, counter.Values, len(line))
+		}
+		if imported, err := importLine(typ, line); err != nil || !reflect.DeepEqual(imported, stored) {
+			t.Errorf("%s: got %v or other pages, want the stored ones", name, err)
+		}
+	}
+}
+
 func TestExportIsRawOnlyWhereJSONLosesData(t *testing.T) {
 	type older struct{ Address struct{ City string } }
 	type current struct{ Address struct{ City, Street string } }

@@ -125,13 +125,13 @@ func (l *Log) Export(e logs.Entry) (PortableEntry, error) {
 	return out, err
 }
 
-// exported is like JSON, but returns nil for a hidden log.
+// exported is like JSON, but returns nil for a hidden log, and if a row has no room for it.
 func (l *Log) exported(e logs.Entry) (json.RawMessage, error) {
 	text, err := l.JSON(e)
 	if l.Name == "" {
 		return nil, err
 	}
-	return text, err
+	return new(rowBudget).take(text), err
 }
 
 // BatchOf is the inverse of Export, for an entry with the given key. now is the cluster time.
