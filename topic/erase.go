@@ -27,8 +27,9 @@ const (
 	redactMethod   = "@redact"   // of a segment; body and answer: erasures
 	redactedMethod = "@redacted" // the reply, or the failure
 
-	// maxErasures bounds state.Erasures, and with it the messages of a sweep, to about 70 KiB.
-	maxErasures = 2048
+	// maxErasures bounds state.Erasures to 1 MiB, and the messages of a sweep to half of that. It should be rarely
+	// reached: the keys that are refused try again each second, which slows down the sweep that they wait for.
+	maxErasures = 16 << 10
 )
 
 // erasures has the offset before which the events of a key are erased, by the erasureName of that key.
@@ -51,11 +52,14 @@ func (d *definition) defineErasure() {
 // erase begins to erase the events that a key has so far.
 func (p *partition) erase(key []byte) error {
 	name, pending := erasureName(string(key)), p.Erasures.Len()
-	if pending >= maxErasures {
+	lacksRoom := pending > 0 && p.turn.FreeBytes() < reserveBytes/2 // a state above its limit would fail the message
+	if pending >= maxErasures || lacksRoom {
 		return protocol.Errorf(protocol.AppOverloaded, "%d erasures wait for the segments of the partition", pending)
 	}
 	all := erasures{name: p.Head.Next}
-	for n, b := range p.Tail.All() {
+	// To decode the whole tail for each erasure would limit a partition to 500 of them a second.
+	for _, n := range host.ElementsWith(&p.Tail, key) {
+		b, _ := p.Tail.At(n)
 		switch hasChanged, err := all.apply(&b); {
 		case err != nil:
 			return err

@@ -619,3 +619,40 @@ func TestEraseReachesRecordsOfVersion1(t *testing.T) {
 		s.wantPlaces("SECRET")
 	})
 }
+
+// All erasures wait in one partition, whose owner dies meanwhile.
+func TestMassErasure(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	withPeople(t, chainmailtest.Options{Latency: time.Millisecond}, func(s *people) {
+		const keys, callers = 2500, 50
+		forAll := func(f func(key string)) {
+			var wg sync.WaitGroup
+			for first := range callers {
+				wg.Go(func() {
+					for n := first; n < keys; n += callers {
+						f(fmt.Sprint("\xff", n)) // the partition looks for these bytes in its tail
+					}
+				})
+			}
+			wg.Wait()
+		}
+		call := func(key string, h handler) {
+			if _, err := s.call(key, h, rpc.WithIdempotencyKey(fmt.Sprint(s.last.Add(1))))(); err != nil {
+				s.t.Error(err)
+			}
+		}
+		forAll(func(key string) { call(key, setEmail(fmt.Sprintf("marker%x%200s", key, ""))) })
+		forAll(func(key string) { call(key, erasing) })
+		owner := s.Owner(s.feed.Name(), "0")
+		s.Kill(owner)
+		s.Restart(owner)
+		s.Skip(time.Minute)
+		forAll(func(key string) {
+			waitsFor, err := member.Of(s.Any()).Host.ErasureWaitsFor(s.ctx(), protocol.Key{Type: ada.Type, Name: key})
+			if waitsFor != "" || err != nil {
+				s.t.Errorf("%q: got %q, %v, want a complete erasure", key, waitsFor, err)
+			}
+		})
+		s.wantPlaces("marker")
+	})
+}

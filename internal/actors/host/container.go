@@ -1,6 +1,8 @@
 package host
 
 import (
+	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"reflect"
@@ -99,6 +101,19 @@ func Write[K, V any](c *Container[K, V]) *Pages {
 		Fail("a copy of the container %s was changed; use a pointer to the original, or a new container", p.Field())
 	}
 	return p
+}
+
+// ElementsWith returns the indexes of the elements of a state's List whose stored form contains text. It decodes
+// none. The result includes those that are missing, so that reading them fails.
+func ElementsWith(list anyContainer, text []byte) (indexes []uint64) {
+	p := *list.slot()
+	p.DecodeListHeader()
+	for i := p.Lo; i < p.Hi; i++ {
+		if page, exists := p.Get(string(binary.BigEndian.AppendUint64(nil, i))); !exists || bytes.Contains(page, text) {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
 }
 
 // attach makes the Map, List or Blob c store its entries in the pages p, and copies its existing
