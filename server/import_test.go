@@ -441,6 +441,38 @@ func TestLargeLogIsStreamedAndItsImportResumes(t *testing.T) {
 	}, c)
 }
 
+// The state has grown after the entries had moved to segments.
+func TestLogOfAFullStateIsImported(t *testing.T) {
+	const limit = 64 << 10
+	c := newPatrons()
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{c},
+			Config: func(_ int, c *chainmail.Config) { c.Limits.State = limit }})}
+		grow := func(_ context.Context, x *patron) error { x.Hash += "0123456789"; return nil }
+		for key, size := range map[string]int{"large": 20_000, "small": 1000} {
+			for range 40_000 / size {
+				c.run(s, key, func(ctx context.Context, x *patron) error {
+					_, err := x.History.Append(ctx, "", strings.Repeat("x", size))
+					return err
+				})
+				time.Sleep(time.Millisecond) // for the segment
+			}
+			for step := limit / 2; step >= 256; step /= 2 {
+				c.try(s, key, func(_ context.Context, x *patron) error { x.Hash += strings.Repeat("x", step); return nil })
+			}
+			c.run(s, key, func(_ context.Context, x *patron) error { x.Hash = x.Hash[500:]; return nil })
+		}
+		want := s.export("patron")
+		s.expect("actors import patron --overwrite "+s.file("f", want), exitOK, "2 rows and 42 entries")
+		if got := s.export("patron"); got != want {
+			t.Errorf("got %d bytes, which differ from the %d of the first export", len(got), len(want))
+		}
+		s.Skip(time.Second)
+		c.run(s, "large", grow) // the entries have left the state
+		c.run(s, "small", grow)
+	})
+}
+
 func TestImportWaitsForMembers(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := &scene{t: t}

@@ -32,6 +32,8 @@ const (
 	DeleteMethod = "@delete"
 	// ImportMethod gives a key the state from a row of a file. All actor types have this method.
 	ImportMethod = "@import"
+	// ImportLogMethod adds the entries that a log awaits after ImportMethod.
+	ImportLogMethod = "@log.import"
 	// EraseMethod erases a key for an operator. All actor types have this method.
 	EraseMethod = "@erase"
 	// ErasureMethod reads or advances the work in a key's ErasurePage.
@@ -88,6 +90,7 @@ type Method struct {
 	IsUncounted      bool      // while queued, it does not count against the size of the mailbox
 	HasCommittedBody bool      // its sender cannot make it smaller, so its own size never refuses it
 	CarriesWholeKey  bool      // its body may have MaxKeyBytes
+	MayExceedState   bool      // what it adds moves on to other keys, so the limit of a state does not refuse it
 	FreesMemory      bool      // it is accepted even if the member is short of memory
 
 	// What runs it.
@@ -135,6 +138,7 @@ var internalMethods = map[string]Method{
 	ReadLogMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
 		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
 	ReadSegmentMethod: {IsOpenToClients: true, PublicName: "watch"},
+	ImportLogMethod:   {MayExceedState: true},
 
 	ResumeMethod:  {IsDelivery: true, BypassesActor: true, IsUncounted: true, ReadsLocally: true},
 	NotifyMethod:  {IsDelivery: true, BypassesActor: true, DelaysEviction: true, IsHint: true, Admission: AdmitUpToHalf},

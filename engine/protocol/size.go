@@ -70,7 +70,7 @@ func (e *Execute) CheckChanges(changes []Change) (size CopySize, refusal Result)
 			"delete keys without an idempotency key, add a member or enlarge that disk", e.FullReplica)
 	case !HasLimits(e.Key):
 		// The size of such an internal key follows from states and messages that have limits.
-	case grows && isLimited && int(size.State) > e.MaxStateBytes:
+	case grows && isLimited && int(size.State) > e.MaxStateBytes && !MethodOf(e.Method).MayExceedState:
 		// Only growth is refused, so that a state above a lowered limit can still shrink.
 		return refuse(CodeRejected, "state of %s would take %d bytes; at most %d are allowed", e.Key, size.State, e.MaxStateBytes)
 	case size.total() > max(e.Size.total(), MaxKeyBytes):

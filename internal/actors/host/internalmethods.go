@@ -4,7 +4,6 @@ import (
 	"cmp"
 
 	"chainmail/engine/protocol"
-	"chainmail/internal/actors/logs"
 )
 
 // The internal methods that every actor type of an application has, besides holdsMethod and those
@@ -42,8 +41,8 @@ var hostMethods = map[string]hostMethod{
 
 	skipIndexesMethod: {},
 
-	protocol.ImportMethod: {resumesRun: true},
-	logs.ImportMethod:     {resumesRun: true},
+	protocol.ImportMethod:    {resumesRun: true},
+	protocol.ImportLogMethod: {resumesRun: true},
 }
 
 // hostMethodOf returns the properties of the named method, which are zero unless it is in

@@ -167,7 +167,7 @@ func (i *instance) runLog(ctx *turnCtx, e *protocol.Execute) (x *protocol.Execut
 	if err != nil {
 		return refused(e, err)
 	}
-	if e.Method == logs.ImportMethod && len(x.Changes) > 0 && len(i.d.indexes) > 0 {
+	if e.Method == protocol.ImportLogMethod && len(x.Changes) > 0 && len(i.d.indexes) > 0 {
 		// An index may depend on the bounds of the log. If it followed in another commit, a member's trial could
 		// find the two at odds, and the whole index would be rebuilt.
 		if err := i.indexImported(ctx, protocol.PagesFrom(kinds.PagesAfter(e.State.Each(), x.Changes)), e, x); err != nil {

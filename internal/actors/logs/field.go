@@ -188,9 +188,11 @@ func (f *Field) appendBatch(e *protocol.Execute, b Batch) error {
 }
 
 // mustSeal reports whether the tail must move to a segment. Under a low limit for states, that is well before
-// CheckBacklog refuses appends, or the tail would fill the state for good.
+// CheckBacklog refuses appends, or the tail would fill the state for good. So would the entries of an import that the
+// state has no room for.
 func (f *Field) mustSeal(e *protocol.Execute) bool {
-	return f.SealTag == "" && f.TailBytes >= min(flushBytes, e.MaxStateBytes/8)
+	lacksRoom := e.Method == protocol.ImportLogMethod && f.TailBytes > e.FreeBytes()
+	return f.SealTag == "" && (f.TailBytes >= min(flushBytes, e.MaxStateBytes/8) || lacksRoom)
 }
 
 // Trim removes the entries before an offset.

@@ -15,9 +15,7 @@ import (
 // any number of calls. Until the last has come, handlers cannot append. So each stored offset has the imported
 // entry, and a call may be repeated, even by a later run of an import that was interrupted.
 
-// ImportMethod adds awaited entries to a log. Its body is an importRequest, and its answer an importAnswer.
-const ImportMethod = "@log.import"
-
+// importRequest is the body of protocol.ImportLogMethod.
 type importRequest struct {
 	Field   string  `json:"Field"`
 	Batches []Batch `json:"Batches"` // with ascending offsets
@@ -79,7 +77,7 @@ func ImportedBatch(field string, e Entry) (Batch, error) {
 // they move to segments.
 func Import(ctx context.Context, s calls.Sender, key protocol.Key, field string, batches []Batch) (appended int, _ error) {
 	for len(batches) > 0 {
-		q := protocol.Request{Key: key, Method: ImportMethod, Body: encode(&importRequest{field, batches})}
+		q := protocol.Request{Key: key, Method: protocol.ImportLogMethod, Body: encode(&importRequest{field, batches})}
 		r, err := s.Do(ctx, calls.Call{Request: q, Shown: "import", Idempotent: true})
 		var answer importAnswer
 		if err == nil {
@@ -101,8 +99,13 @@ func (w *write) runImport() ([]byte, error) {
 		return nil, err
 	}
 	f := Open(w, q.Field)
-	// Half of the free bytes stay free, because Batch.Size is an estimate.
-	maxTailBytes := min(w.e.MaxStateBytes/4, f.TailBytes+w.e.FreeBytes()/2)
+	// The state may have grown since its entries were appended, and have no room for them now. They may then
+	// exceed its limit on their way to a segment. That needs a write which can seal them; see mustSeal.
+	maxTailBytes := w.e.MaxStateBytes / 4
+	if f.SealTag != "" {
+		// Half of the free bytes stay free, because Batch.Size is an estimate.
+		maxTailBytes = min(maxTailBytes, f.TailBytes+w.e.FreeBytes()/2)
+	}
 	var answer importAnswer
 	for _, b := range q.Batches {
 		if f.head.Awaited == 0 || b.Offset < f.Next {

@@ -237,7 +237,7 @@ func RunKey(e *protocol.Execute) (x *protocol.Executed, err error) {
 		f := Open(w, field)
 		x.Body = encode(f.listing(n))
 		err = f.err
-	case ImportMethod:
+	case protocol.ImportLogMethod:
 		x.Body, err = w.runImport()
 		x.Changes = w.changes
 	default:
