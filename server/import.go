@@ -17,6 +17,7 @@ import (
 	"chainmail/internal/disk"
 	"chainmail/internal/plural"
 	"chainmail/internal/rows"
+	"chainmail/rpc"
 )
 
 // importBatchTimeout is the default timeout of each batch of an import, the same as for a restore.
@@ -190,8 +191,11 @@ func (c *cli) storeRows(ctx context.Context, x importJob) error {
 		stored += " and " + plural.Of(totals.Entries, "entry of a log", "entries of logs")
 	}
 	if err != nil { // batches that were on their way may have been stored too
-		return fail(exitFailed, afterProxyHint(err, "run the same import again: it writes the same values"),
-			"imported %s or more: %w", stored, err)
+		hint := afterProxyHint(err, "run the same import again: it writes the same values")
+		if errors.Is(err, rpc.ErrRejected) {
+			hint = "remove that cause; then " + hint
+		}
+		return fail(exitFailed, hint, "imported %s or more: %w", stored, err)
 	}
 	if totals.Kept > 0 {
 		c.say("%s kept; to replace them, add --overwrite", plural.Of(totals.Kept, "key exists, and was", "keys exist, and were"))

@@ -416,7 +416,7 @@ func TestLargeLogIsStreamedAndItsImportResumes(t *testing.T) {
 		if code != exitFailed || !errors.Is(err, rpc.ErrUnavailable) {
 			t.Fatalf("got code %d, and %v from an append, want an unfinished log", code, err)
 		}
-		to.expect("actors import patron "+to.file("g", `{"key":"room","state":{}}`), exitFailed, "unfinished log")
+		to.expect("actors import patron "+to.file("g", `{"key":"room","state":{}}`), exitFailed, "unfinished log", "remove that cause")
 		for _, flags := range []string{"", "", " --overwrite"} {
 			to.expect(line+flags, exitOK)
 			if got := to.export("patron"); got != want {

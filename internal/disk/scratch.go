@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"syscall"
 )
 
 const (
@@ -14,6 +15,9 @@ const (
 	// maxScratchMemoryBytes limits it if no such file can be created, as in a read-only container. The
 	// container may be that of a member, which needs its memory.
 	maxScratchMemoryBytes = 128 << 20
+	// MaxReserveBytes is the most that other files leave free on a disk that may have a member's store. That is
+	// more than the reserve of the store, below which the member refuses writes.
+	MaxReserveBytes = 4 << 30
 )
 
 // ErrScratch means that the temporary file of a Scratch has failed.
@@ -25,6 +29,7 @@ type Scratch struct {
 	memory    []byte // all bytes, while file is nil
 	file      *os.File
 	createErr error // why there is no file, although one was wanted
+	room      int64 // the size that file may reach before the free space is checked again
 }
 
 // WriteAt implements io.WriterAt.
@@ -37,6 +42,9 @@ func (s *Scratch) WriteAt(p []byte, offset int64) (int, error) {
 	}
 	switch {
 	case s.file != nil:
+		if err := s.makeRoom(end); err != nil {
+			return 0, scratchError(err)
+		}
 		n, err := s.file.WriteAt(p, offset)
 		return n, scratchError(err)
 	case end > maxScratchMemoryBytes:
@@ -59,7 +67,6 @@ func (s *Scratch) ReadAt(p []byte, offset int64) (int, error) {
 func (s *Scratch) Close() {
 	if s.file != nil {
 		s.file.Close()
-		os.Remove(s.file.Name())
 	}
 }
 
@@ -69,10 +76,27 @@ func (s *Scratch) moveToFile() error {
 	if s.createErr != nil {
 		return nil //nolint:nilerr // it is an error only once the memory is full
 	}
-	os.Remove(s.file.Name()) // so that a killed process leaves no data; on Windows, Close removes it
+	os.Remove(s.file.Name()) // so that a killed process leaves no data
 	_, err := s.file.Write(s.memory)
 	s.memory = nil
 	return err
+}
+
+// makeRoom fails if the disk has less free space than the file's new size, and less than MaxReserveBytes.
+// So an endless input does not fill the disk of a member, and a small one fits on a disk that is almost full.
+func (s *Scratch) makeRoom(size int64) error {
+	if size <= s.room {
+		return nil
+	}
+	var space syscall.Statfs_t
+	if err := syscall.Fstatfs(int(s.file.Fd()), &space); err != nil {
+		return err
+	}
+	if free := space.Bavail * uint64(space.Bsize); free < uint64(min(size, MaxReserveBytes)) {
+		return fmt.Errorf("the file has %d MiB, and its disk has only %d MiB left", size>>20, free>>20)
+	}
+	s.room = size + scratchMemoryBytes
+	return nil
 }
 
 func scratchError(err error) error {

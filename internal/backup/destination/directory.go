@@ -16,10 +16,6 @@ import (
 // uploadSuffix ends the name of a file until it is complete.
 const uploadSuffix = ".part"
 
-// On the file system of a member's data, backups leave a third free, or maxReserveBytes. That is more
-// than the reserve of the store, below which the member refuses writes.
-const maxReserveBytes = 4 << 30
-
 var errReserve = errors.New("the rest of this disk is kept for data_dir; enlarge it, or back up to another one")
 
 // directory is a Store in a file system. Only their owner can read its files.
@@ -117,7 +113,7 @@ func (u fileUpload) Append(_ context.Context, part []byte) error {
 // member's data. Two of the same size count as one, which also covers subvolumes and bind mounts.
 func takesReserve(own, data vfs.DiskUsage, bytes int) bool {
 	isShared := own.TotalBytes > 0 && own.TotalBytes == data.TotalBytes
-	return isShared && own.AvailBytes < min(own.TotalBytes/3, maxReserveBytes)+uint64(bytes)
+	return isShared && own.AvailBytes < min(own.TotalBytes/3, disk.MaxReserveBytes)+uint64(bytes)
 }
 
 func (u fileUpload) Commit(context.Context) error {
