@@ -19,6 +19,7 @@ var Releases = []Release{
 	{Version: "0.1.0", Commit: "174c94a2b4a4bb86c34075d36cb7f9c6d53c6c00"},
 	{Version: "0.2.0", Commit: "da02b353fc9258c2e8e66546374590bebdec9255"},
 	{Version: "0.4.0", Commit: "6bffa90eb441e84ce5cde7a4392d038a90f255b9"},
+	{Version: "0.5.0", Commit: "6e02991a38a860645651e7b8ad9199000377309f"},
 }
 
 // CheckOutWith extracts the source of the release into dir, but takes the directory pkg from the
