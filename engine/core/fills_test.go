@@ -283,6 +283,19 @@ func TestFillWaitsUntilLeftoversAreDiscarded(t *testing.T) {
 	}
 }
 
+// Until the sums are built, a sum of zero does not show that a range is empty.
+func TestLeftoversAreDiscardedBeforeSumsAreBuilt(t *testing.T) {
+	s := newSolo(t, "d")
+	s.env.cfg.Sizes.Walk = 1
+	for _, c := range manyCopies(20).Copies {
+		s.hold(c)
+	}
+	s.adopt(s.next(protocol.Switch, "abc", "abcd"))
+	if isBuilt := s.copies.sums.isBuilt; isBuilt || s.count() > 0 {
+		t.Errorf("got %d leftovers and built sums %t, want neither", s.count(), isBuilt)
+	}
+}
+
 // Two types get a third replica, one after the other. The ranges of both steps are the same.
 func TestLeftoversAreDiscardedForEachReplicaCount(t *testing.T) {
 	s := newSolo(t, "c")

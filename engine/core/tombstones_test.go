@@ -243,6 +243,27 @@ func TestTombstoneDoesNotWaitForIdleTimeout(t *testing.T) {
 	}
 }
 
+// Writes to the dedup table neither begin nor end the short idle timeout of a deleted key.
+func TestOnlyADeleteShortensTheIdleTimeout(t *testing.T) {
+	for _, methods := range [][]string{{"request"}, {"set", "delete", "request"}} {
+		s, call := forgetScene()
+		for _, c := range s.cores {
+			c.env.cfg.Types = map[string]protocol.TypeConfig{"t": {Idle: time.Hour}}
+		}
+		for _, method := range methods {
+			call(protocol.Key{Type: "t", Name: "k"}, method)
+		}
+		s.pass(protocol.Time(time.Minute))
+		isActive := false
+		for _, c := range s.cores {
+			isActive = isActive || len(c.owner.acts) > 0
+		}
+		if want := !slices.Contains(methods, "delete"); isActive != want {
+			t.Errorf("a minute after %v: got an activation %t, want %t", methods, isActive, want)
+		}
+	}
+}
+
 // TestReturningMemberPromisesWhatWasForgotten checks a member that returns to a key's replicas. It
 // must have promised at least as much as the others. This also holds if they forgot the key while
 // the member was away with its own copy.
