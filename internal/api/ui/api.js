@@ -1,6 +1,6 @@
 // Requests to the HTTP API, and the URLs of keys.
 
-const { useEffect, useState } = globalThis.preactHooks;
+import { useEffect, useState } from "./lib/hooks.js";
 
 const tokenItem = "chainmail-token"; // in the session's storage, which ends with the tab
 const timeoutMs = 15000;

@@ -2,9 +2,12 @@
 
 import { encodeKey, reload, showKey } from "./api.js";
 import { truncate } from "./format.js";
+import { useLayoutEffect, useRef, useState } from "./lib/hooks.js";
+import htm from "./lib/htm.js";
+import { h } from "./lib/preact.js";
 
-export const html = globalThis.htm.bind(globalThis.preact.h);
-export const { useLayoutEffect, useRef, useState } = globalThis.preactHooks;
+export const html = htm.bind(h);
+export { useLayoutEffect, useRef, useState };
 
 // pageURL returns the URL of a page about a type, or about one of its keys.
 export const pageURL = (section, type, name) =>

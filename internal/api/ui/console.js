@@ -9,6 +9,7 @@ import { Departure, Elsewhere, isDeparting } from "./change.js";
 import { ClusterPage, Health, splitProblem } from "./cluster.js";
 import { Dialog, html, Problem, Title, useState } from "./components.js";
 import { useHash } from "./history.js";
+import { render } from "./lib/preact.js";
 import { TopicPage, TopicsPage } from "./topics.js";
 import { RunPage, RunsPage } from "./workflows.js";
 
@@ -103,4 +104,4 @@ const Footer = ({ status, right }) => html`<footer>
   ${` program ${status.program_version || "unknown"}. You have the right ${right}.`}
 </footer>`;
 
-globalThis.preact.render(html`<${Console} />`, document.body);
+render(html`<${Console} />`, document.body);
