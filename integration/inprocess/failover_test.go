@@ -240,7 +240,7 @@ func TestBrokenLinkIsShown(t *testing.T) {
 // times. The first member to know must not keep the others from learning it.
 func TestAllLoseTheirMemory(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for first := range 3 {
+	for first := range testenv.ByTier(0, 1, 3) {
 		t.Run(fmt.Sprint("first", first), func(t *testing.T) {
 			inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {
 				a, b := (first+1)%3, (first+2)%3

@@ -62,7 +62,7 @@ func waitReady(t *testing.T, c *chainmailtest.Cluster, i int) {
 func TestReadyMemberOwnsItsKeys(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const restarted = 0
-	for _, durable := range []bool{false, true} {
+	for _, durable := range casesOfTier(false, true) {
 		for _, downtime := range []time.Duration{0, 3 * time.Second} {
 			for _, slow := range [][2]int{{0, 1}, {1, 0}, {1, 2}, {2, 1}} {
 				name := fmt.Sprintf("durable=%t,downtime=%s,slow=%d-%d", durable, downtime, slow[0], slow[1])

@@ -163,7 +163,7 @@ func (v *moveRecorder) check(placements bool) {
 // Five members are restarted one after the other while all keys are in use. A key is activated
 // again only when its owner goes and when the owner is back.
 func TestRollingMovesNoKeyTwice(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	type way struct {
 		name    string
 		durable bool

@@ -215,7 +215,7 @@ func TestZonesRestartTogether(t *testing.T) {
 // TestJoinersCopyInParallel adds four members over slow links. That must take about as long as the plan says,
 // which is the time of the busiest link. The reports of a stage must share Raft entries.
 func TestJoinersCopyInParallel(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	testenv.VirtualTime(t, func(t *testing.T) {
 		const members, joiners, keys, bandwidth = 6, 4, 2000, 256 << 10

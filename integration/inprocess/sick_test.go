@@ -176,7 +176,7 @@ var diskFaults = []struct {
 func TestSickMemberBlocksNoWrite(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, fault := range diskFaults[:testenv.ByTier(0, 3, len(diskFaults))] {
-		for _, state := range memberStates[:testenv.ByTier(0, 3, len(memberStates))] {
+		for _, state := range memberStates[:testenv.ByTier(0, 2, len(memberStates))] {
 			t.Run(fault.name+"/"+state.name, func(t *testing.T) {
 				testenv.VirtualTime(t, func(t *testing.T) {
 					c := newSickCluster(t, state.members)

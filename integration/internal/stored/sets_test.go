@@ -8,10 +8,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"chainmail/integration/internal/stored/shop"
 	"chainmail/internal/process"
+	"chainmail/internal/test/testenv"
 )
 
 // writers has the commits that have a set.
@@ -69,6 +71,16 @@ func extract(t *testing.T, release process.Release, part string) (dir string, fa
 	must(t, err)
 	must(t, json.Unmarshal(text, &facts))
 	return dir, facts
+}
+
+// ofTier returns all releases in the nightly tier. Otherwise it leaves out those between 0.1.0 and the
+// newest, so that the gate does not grow with each release.
+func ofTier(releases []process.Release) []process.Release {
+	if testenv.Nightly {
+		return releases
+	}
+	first := slices.Index(releases, process.Releases[0])
+	return slices.Concat(releases[:first+1], releases[len(releases)-1:])
 }
 
 // forEach runs f as a parallel subtest for each release.

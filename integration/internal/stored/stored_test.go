@@ -48,7 +48,7 @@ func TestDataDirectoriesOpen(t *testing.T) {
 }
 
 func TestPostgresDumpOpens(t *testing.T) {
-	forEach(t, process.Releases, func(t *testing.T, release process.Release) {
+	forEach(t, ofTier(process.Releases), func(t *testing.T, release process.Release) {
 		postgres := pgtest.StartInGate(t)
 		dir, facts := extract(t, release, "postgres")
 		dump, err := os.ReadFile(filepath.Join(dir, "dump.sql"))
@@ -69,7 +69,7 @@ func TestIncrementalSnapshotRestores(t *testing.T) {
 
 func testRestore(t *testing.T, file string, values map[string]string, logs savedLogs) {
 	testenv.SkipIfShort(t)
-	forEach(t, writers, func(t *testing.T, release process.Release) {
+	forEach(t, ofTier(writers), func(t *testing.T, release process.Release) {
 		dir, facts := extract(t, release, "pebble")
 		c := startEmpty(t, facts, shop.Types())
 		must(t, shop.Command(c.Node, "snapshot", "restore", filepath.Join(dir, file), "--overwrite", "--yes"))
