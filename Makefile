@@ -104,7 +104,7 @@ vet: format ## format, and vet the modules that make test runs
 	cd bench && $(GO) vet ./...
 	cd server/tracing && $(GO) vet ./...
 
-lint: format ## golangci-lint, with vet and staticcheck, on the code of every module that is newer than 0.1.0; Biome on new JavaScript
+lint: format ## vet, staticcheck and other checks on the code of every module that is newer than 0.1.0; Biome on new JavaScript
 	! grep -rn --include=\*.go --exclude-dir=testenv --exclude-dir=bench --exclude-dir=tickets --exclude-dir=chat "synctest.Test(" . # use testenv.VirtualTime
 	.ci/lint
 
@@ -130,7 +130,7 @@ packages integration-all: TIER = -tags nightly
 packages: PACKAGES_AT_ONCE = 2
 integration-all: TIMEOUT = 55m
 packages: ## all tests without real processes at full size, with PostgreSQL, Python and a browser
-	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/core) ./integration/inprocess ./integration/internal/simtest
+	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/core) ./integration/inprocess ./integration/internal/simtest ./integration/internal/stored
 	$(GOTEST) $(TIER) ./engine/core # alone, because it measures processor time
 	cd bench && $(GOTEST) $(TIER) ./...
 

@@ -113,11 +113,11 @@ type Config struct {
 	// GOMAXPROCS, but at least 1.
 	Workers int
 
-	seams //nolint:unused // machine.Of calls its unexported method
+	seams //lint:ignore U1000 machine.Of calls its unexported method
 }
 
 // Config embeds seams, so that the tests of this module can inject faults through machine.Of.
-type seams = machine.Handle //nolint:unused // as the field
+type seams = machine.Handle //lint:ignore U1000 as the field
 
 // Span is a tracing span for one phase in the processing of a message. Name is one of:
 //

@@ -60,7 +60,7 @@ func virtual(t *testing.T, runs int, f func(c *cluster, r *rand.Rand)) {
 	for seed := first; seed < first+uint64(runs); seed++ {
 		ok := t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Logf("again with -run '^%s$' -virtual.seed %d", t.Name(), seed)
-			oldrand.Seed(int64(seed)) //nolint:staticcheck // the only way to set the seed of Raft's timeouts
+			oldrand.Seed(int64(seed)) //lint:ignore SA1019 the only way to set the seed of Raft's timeouts
 			before := goleak.IgnoreCurrent()
 			testenv.VirtualTime(t, func(t *testing.T) {
 				f(makeCluster(t, defaultHeartbeat, 50*time.Millisecond, virtualPatience, virtualLife), rand.New(rand.NewPCG(seed, 0)))

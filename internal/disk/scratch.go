@@ -74,7 +74,7 @@ func (s *Scratch) Close() {
 func (s *Scratch) moveToFile() error {
 	s.file, s.createErr = os.CreateTemp("", "cluster-")
 	if s.createErr != nil {
-		return nil //nolint:nilerr // it is an error only once the memory is full
+		return nil // it is an error only once the memory is full
 	}
 	os.Remove(s.file.Name()) // so that a killed process leaves no data
 	_, err := s.file.Write(s.memory)

@@ -603,7 +603,7 @@ func TestUnknownUnderEveryName(t *testing.T) {
 	}
 	keepsNote[twice[oldItem]](t, "two names", func(s *twice[newItem]) *newItem { return &s.In })
 	type dash[V any] struct {
-		In V `json:"-,"` //nolint:staticcheck // programs may have this odd tag, which names the field "-"
+		In V `json:"-,"` //lint:ignore SA5008 programs may have this odd tag, which names the field "-"
 		N  int
 	}
 	keepsNote[dash[oldItem]](t, "the name is a dash", func(s *dash[newItem]) *newItem { return &s.In })
