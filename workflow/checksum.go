@@ -5,11 +5,13 @@ import (
 	"encoding"
 	"encoding/binary"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"hash/crc32"
 	"maps"
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -136,7 +138,7 @@ func (c checksums) addStruct(path string, v reflect.Value, enclosing map[reflect
 		data, _ = actor.Protobuf.Marshal(p)
 	case encoding.BinaryMarshaler, interface{ MarshalCBOR() ([]byte, error) }:
 		data, _ = actor.CBOR.Marshal(p)
-	case encoding.TextMarshaler, json.Marshaler:
+	case encoding.TextMarshaler, json.Marshaler, jsonv2.MarshalerTo:
 		data, _ = actor.JSON.Marshal(p)
 	default:
 		return
@@ -175,7 +177,11 @@ func pointerTo(v reflect.Value) any {
 // typeName returns the name of t or of what it points to, without the package.
 func typeName(t reflect.Type) string {
 	if t.Kind() == reflect.Pointer {
-		return t.Elem().Name()
+		t = t.Elem()
 	}
-	return t.Name()
+	// Stored checksums have the name from before json.RawMessage became an alias, in Go 1.27.
+	if t == reflect.TypeFor[json.RawMessage]() {
+		return "RawMessage"
+	}
+	return strings.ReplaceAll(t.Name(), "encoding/json/jsontext.Value", "encoding/json.RawMessage")
 }

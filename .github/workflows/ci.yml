@@ -19,4 +19,7 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
+      - uses: actions/setup-node@v4 # for the linter of JavaScript
+        with:
+          node-version: 26
       - run: .ci/run

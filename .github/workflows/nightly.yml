@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 240
     # The programs come from Debian, and some tests mount disks and create network namespaces.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4

@@ -1,6 +1,6 @@
 module chainmail/bench/dbos
 
-go 1.26.0
+go 1.27.0
 
 require (
 	chainmail/bench v0.0.0
@@ -16,7 +16,7 @@ require (
 	github.com/jackc/puddle/v2 v2.2.4 // indirect
 	github.com/robfig/cron/v3 v3.0.1 // indirect
 	golang.org/x/sync v0.25.0 // indirect
-	golang.org/x/text v0.44.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 )
 
 replace chainmail => ../..

@@ -1,11 +1,13 @@
 module chainmail/bench/restate
 
-go 1.26.0
-
-require github.com/restatedev/sdk-go v1.2.0
+go 1.27.0
 
 require (
 	chainmail/bench v0.0.0
+	github.com/restatedev/sdk-go v1.2.0
+)
+
+require (
 	github.com/bahlo/generic-list-go v0.2.0 // indirect
 	github.com/buger/jsonparser v1.1.2 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect

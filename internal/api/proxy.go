@@ -32,8 +32,8 @@ const (
 
 func compress(body []byte) []byte {
 	var out bytes.Buffer
-	w := gzip.NewWriter(&out)
-	w.Write(body) // a Buffer never fails
+	w, _ := gzip.NewWriterLevel(&out, 7) // lower levels leave the base64 of random bytes as it is
+	w.Write(body)                        // a Buffer never fails
 	w.Close()
 	return out.Bytes()
 }

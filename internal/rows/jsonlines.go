@@ -15,6 +15,8 @@ import (
 // maxKVObjectBytes limits the text of one JSON object for kv. The largest value fits with each byte escaped.
 const maxKVObjectBytes = 8 << 20
 
+const jsonSpaces = " \t\r\n"
+
 // JSONLines reads a file of JSON objects. An object may also span lines, as jq prints it.
 type JSONLines struct {
 	feed    *lineFeed
@@ -35,11 +37,10 @@ func newJSONLines(r io.Reader, name string, maxBytes int) *JSONLines {
 func (j *JSONLines) Next(v any) (line int, err error) {
 	lines := j.feed.lines
 	j.feed.objectBytes = 0
-	j.decoder.More() // skips to the object; Decode reports any error again
+	first := j.peek()
 	line = lines.Number
-	var first [1]byte
-	if n, _ := j.decoder.Buffered().Read(first[:]); n > 0 && first[0] > ' ' && first[0] != '{' {
-		return line, textio.Errorf(lines.Name, line, "each line must have one JSON object, but %s", notObject(first[0]))
+	if first > ' ' && first != '{' {
+		return line, textio.Errorf(lines.Name, line, "each line must have one JSON object, but %s", notObject(first))
 	}
 	err = j.decoder.Decode(v)
 	switch {
@@ -51,6 +52,25 @@ func (j *JSONLines) Next(v any) (line int, err error) {
 		return line, textio.Errorf(lines.Name, line, "in the object up to line %d: %w", lines.Number, j.explain(err, v))
 	}
 	return line, textio.Errorf(lines.Name, line, "%w", j.explain(err, v))
+}
+
+// peek moves to the line of the next value, and returns its first byte. It returns 0 at the end or an
+// error, which Decode then reports.
+func (j *JSONLines) peek() byte {
+	var b [1]byte
+	buffered := j.decoder.Buffered()
+	for n, _ := buffered.Read(b[:]); n > 0; n, _ = buffered.Read(b[:]) {
+		if strings.IndexByte(jsonSpaces, b[0]) < 0 {
+			return b[0]
+		}
+	}
+	for j.feed.fill() == nil {
+		if rest := strings.TrimLeft(j.feed.rest, jsonSpaces); rest != "" {
+			return rest[0]
+		}
+		j.feed.rest = ""
+	}
+	return 0
 }
 
 func (j *JSONLines) explain(err error, v any) error {
@@ -83,7 +103,8 @@ type lineFeed struct {
 	err         error  // of lines
 }
 
-func (f *lineFeed) Read(p []byte) (int, error) {
+// fill reads the next line that is not empty, if the current one is used up.
+func (f *lineFeed) fill() error {
 	for f.rest == "" && f.err == nil {
 		line, end, err := f.lines.Next()
 		f.err = err
@@ -91,8 +112,12 @@ func (f *lineFeed) Read(p []byte) (int, error) {
 			f.rest = line + end
 		}
 	}
-	if f.err != nil {
-		return 0, f.err
+	return f.err
+}
+
+func (f *lineFeed) Read(p []byte) (int, error) {
+	if err := f.fill(); err != nil {
+		return 0, err
 	}
 	n := copy(p, f.rest)
 	f.rest = f.rest[n:]

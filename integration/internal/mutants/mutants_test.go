@@ -91,7 +91,7 @@ func TestNotesBelongToTheNamesAbove(t *testing.T) {
 func TestRunFindsKillersAndFailsForSurvivors(t *testing.T) {
 	testenv.SkipUnlessNightly(t) // it builds test binaries
 	root := writeTree(t, map[string]string{
-		"go.mod": "module m\ngo 1.26\n",
+		"go.mod": "module m\ngo 1.27\n",
 		"p/p.go": "package p\nfunc All(a, b, c bool) bool { all := a && b && c; return all }\n",
 		"p/p_test.go": `package p
 			import "testing"

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -73,7 +74,7 @@ func findHiddenField(t reflect.Type, seen map[reflect.Type]bool) bool {
 	}
 	seen[t] = true
 	switch reflect.New(t).Interface().(type) {
-	case json.Marshaler, encoding.TextMarshaler:
+	case json.Marshaler, jsonv2.MarshalerTo, encoding.TextMarshaler:
 		return true
 	}
 	switch t.Kind() {

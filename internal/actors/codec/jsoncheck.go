@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"reflect"
@@ -96,7 +97,8 @@ func decodedAs(t reflect.Type) reflect.Type {
 }
 
 func decodesItself(t reflect.Type) bool {
-	return implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
+	return implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[jsonv2.UnmarshalerFrom](),
+		reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
 func elemTypeOf(t reflect.Type) reflect.Type {

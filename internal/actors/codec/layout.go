@@ -2,8 +2,6 @@ package codec
 
 import (
 	"cmp"
-	"encoding"
-	"encoding/json"
 	"reflect"
 	"slices"
 	"strings"
@@ -203,8 +201,7 @@ func isOpaque(c Codec, t reflect.Type) bool {
 	case t.Kind() == reflect.Pointer:
 		return false
 	case c == JSON:
-		return encodesItself(c, t) ||
-			implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
+		return encodesItself(c, t) || decodesItself(t)
 	case c == CBOR:
 		return encodesItself(c, t) || HasOwnEncoding(c, t) || implements(t, reflect.TypeFor[cbor.Unmarshaler]())
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"reflect"
 	"slices"
 	"strconv"
@@ -131,7 +132,7 @@ func (b *outlineBuilder) addFields(o *outline, t reflect.Type) {
 // and if the struct decodes itself, because it may then give a field that is left out a default.
 func (b *outlineBuilder) encodeZero(t reflect.Type) (zero []byte) {
 	zero = []byte(syntaxOf(b.codec).null())
-	if implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[cbor.Unmarshaler]()) {
+	if implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[jsonv2.UnmarshalerFrom](), reflect.TypeFor[cbor.Unmarshaler]()) {
 		return zero
 	}
 	defer func() { _ = recover() }() // the application may never send a zero value

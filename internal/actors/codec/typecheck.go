@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"maps"
 	"math/big"
@@ -34,7 +35,8 @@ func readsBinary(t reflect.Type) bool {
 // encodesItself reports whether CBOR or JSON leaves the encoding of a type to its methods.
 func encodesItself(c Codec, t reflect.Type) bool {
 	if c == JSON {
-		return implements(t, reflect.TypeFor[json.Marshaler](), reflect.TypeFor[encoding.TextMarshaler]())
+		return implements(t, reflect.TypeFor[json.Marshaler](), reflect.TypeFor[jsonv2.MarshalerTo](),
+			reflect.TypeFor[encoding.TextMarshaler]())
 	}
 	return writesBinary(t) || implements(t, reflect.TypeFor[cbor.Marshaler]())
 }
@@ -42,8 +44,7 @@ func encodesItself(c Codec, t reflect.Type) bool {
 // HasOwnEncoding reports whether a type both encodes and decodes itself with CBOR or JSON.
 func HasOwnEncoding(c Codec, t reflect.Type) bool {
 	if c == JSON {
-		return encodesItself(c, t) &&
-			implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
+		return encodesItself(c, t) && decodesItself(t)
 	}
 	writes := implements(t, reflect.TypeFor[cbor.Marshaler]())
 	reads := implements(t, reflect.TypeFor[cbor.Unmarshaler]())

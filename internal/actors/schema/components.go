@@ -79,7 +79,9 @@ var (
 // nameOf returns the preferred name of t, such as WorkflowOutcomeOfTicket for
 // workflow.outcome[main.Ticket].
 func (c *Components) nameOf(t reflect.Type) string {
-	name := pascalCase(typeOperators.Replace(qualifier.ReplaceAllString(t.Name(), "")))
+	// json.RawMessage is an alias, and generated clients have its name.
+	name := strings.ReplaceAll(t.Name(), "encoding/json/jsontext.Value", "RawMessage")
+	name = pascalCase(typeOperators.Replace(qualifier.ReplaceAllString(name, "")))
 	pkg, _, _ := strings.Cut(t.String(), ".")
 	if pkg == "main" {
 		pkg = "app"

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"maps"
@@ -183,7 +184,7 @@ func customSchema(t reflect.Type) *Schema {
 		return &Schema{Type: "number"}
 	case is(reflect.TypeFor[proto.Message]()):
 		return &Schema{Type: "object", Description: "protobuf message " + t.String()}
-	case is(reflect.TypeFor[json.Marshaler]()):
+	case is(reflect.TypeFor[json.Marshaler]()), is(reflect.TypeFor[jsonv2.MarshalerTo]()):
 		return &Schema{Description: "JSON of " + t.String()}
 	case is(reflect.TypeFor[encoding.TextMarshaler]()):
 		return &Schema{Type: "string"}

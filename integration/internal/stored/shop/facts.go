@@ -42,11 +42,11 @@ func Histories(ctx context.Context, a actor.Asker) (map[string]string, error) {
 			return nil, err
 		}
 		texts["order/"+run.ID] = fmt.Sprintf("version %d, from %s to %s, %d skipped, input %s, output %s",
-			run.Version, format(run.Started), format(run.Ended), run.Skipped, run.Input, run.Output)
+			run.Version, format(run.Started), format(run.Ended), run.Skipped, string(run.Input), string(run.Output))
 		for _, step := range run.Steps {
 			text := fmt.Sprintf("%s of %q, from %s", step.Kind, step.Target, format(step.Started))
 			if step.Status.HasEnded() {
-				text += fmt.Sprintf(" to %s, %d attempts, result %s", format(step.Ended), step.Attempts, step.Result)
+				text += fmt.Sprintf(" to %s, %d attempts, result %s", format(step.Ended), step.Attempts, string(step.Result))
 			}
 			texts["order/"+run.ID+" step "+step.Name] = text
 		}
