@@ -235,6 +235,7 @@ func TestProxyPassesALog(t *testing.T) {
 		lines := bufio.NewScanner(body)
 		for lines.Scan() && !strings.HasPrefix(lines.Text(), "data: {") {
 		}
+		c.must(lines.Err())
 		if !strings.Contains(string(e.Value), text) || !strings.Contains(lines.Text(), text) {
 			t.Fatalf("got %s from the API and %q from the application, want %s", e.Value, lines.Text(), text)
 		}

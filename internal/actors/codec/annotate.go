@@ -142,7 +142,7 @@ func (n *annotator) annotateTime(v, got reflect.Value) (a *annotation, _ error) 
 	if err != nil {
 		return nil, err
 	}
-	n.hasUnportableTime = n.hasUnportableTime || portable != t //lint:ignore QF1009 Equal ignores what matters here
+	n.hasUnportableTime = n.hasUnportableTime || portable != t // Equal ignores what matters here
 	_, offset := t.Zone()
 	switch {
 	case !got.IsValid() && offset%60 != 0: // JSON drops the seconds of an offset, and so moves the instant

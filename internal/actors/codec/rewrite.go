@@ -73,10 +73,10 @@ func elemOf(v reflect.Value) reflect.Value {
 func rewriteTime(v, want reflect.Value) reflect.Value {
 	t := timeOf(v)
 	if want.IsValid() {
-		if timeOf(want) != t { //lint:ignore QF1009 Equal ignores what matters here
+		if timeOf(want) != t { // Equal ignores what matters here
 			return want
 		}
-	} else if portable, _, _ := portableTime(t); portable != t { //lint:ignore QF1009 as above
+	} else if portable, _, _ := portableTime(t); portable != t { // as above
 		return reflect.ValueOf(portable) // annotateTime has reported any error
 	}
 	return unchanged

@@ -132,7 +132,7 @@ func TestTimesLoseWhatOnlyThisProcessKnows(t *testing.T) {
 		x.want(fmt.Sprint(now.Round(0), false, true), func(s *state) any {
 			return fmt.Sprint(s.At, s.At.Location() == time.Local, s.At == s.ByName["a"]) //lint:ignore QF1009 users compare so
 		})
-		if shared["a"] != now { //lint:ignore QF1009 Equal ignores the monotonic reading
+		if shared["a"] != now { // Equal ignores the monotonic reading
 			t.Errorf("%T: the write has changed a map that other actors may be reading", c)
 		}
 	}
