@@ -38,11 +38,10 @@ SLOWEST := ./integration/inprocess ./integration/internal/whole ./integration/in
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/protocol ./internal/actors/dedup ./internal/actors/due \
 	./internal/actors/kinds ./internal/actors/codec ./engine/wire ./internal/detector
-# These packages start the goroutines of members. The tests of whole members, of the coordinator and of
-# the stores are left to race-all. With the race detector, virtual time is ten times slower, and Pebble
+# These packages start the goroutines of members. The tests that start whole members, a coordinator or
+# a store are left to race-all. With the race detector, virtual time is ten times slower, and Pebble
 # and pgx would be compiled again.
-CONCURRENT := ./engine ./transport ./internal/actors/calls ./internal/actors/host ./internal/member ./internal/syncx \
-	./internal/watchdog
+CONCURRENT := ./engine ./transport ./internal/actors/calls ./internal/syncx ./internal/watchdog
 
 .DEFAULT_GOAL := help
 
@@ -130,7 +129,7 @@ packages integration-all: TIER = -tags nightly
 packages: PACKAGES_AT_ONCE = 2
 integration-all: TIMEOUT = 55m
 packages: ## all tests without real processes at full size, with PostgreSQL, Python and a browser
-	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/core) ./integration/inprocess ./integration/internal/simtest ./integration/internal/stored
+	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/core) $(SLOWEST) ./integration/internal/stored
 	$(GOTEST) $(TIER) ./engine/core # alone, because it measures processor time
 	cd bench && $(GOTEST) $(TIER) ./...
 

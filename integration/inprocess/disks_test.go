@@ -207,7 +207,7 @@ func hangs(t *testing.T, n *chainmail.Node) bool {
 // TestSlowDisk makes every write of one member slow. The others must not treat it as failed for
 // that, unless the disk becomes slow suddenly.
 func TestSlowDisk(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		var d disks
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: d.use})

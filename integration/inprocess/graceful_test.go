@@ -210,7 +210,7 @@ func TestComesBackAfterRemoval(t *testing.T) {
 // TestComesBackAroundUnregistration removes a stopped member until its restart, and starts it before
 // or just after it is unregistered. It gets its place on the ring back without another restart.
 func TestComesBackAroundUnregistration(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	for _, durable := range []bool{true, false} {
 		testenv.VirtualTime(t, func(t *testing.T) {
 			c := chainmailtest.New(t, chainmailtest.Options{Durable: durable, Members: 4})

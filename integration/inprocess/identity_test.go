@@ -178,7 +178,7 @@ func TestOtherClusterCannotRemoveMembers(t *testing.T) {
 // answer. After an operator has formed a cluster anyway, both clusters keep their data and report
 // each other.
 func TestNoClusterFormsBesideSilentMembers(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
 		old, fresh := []string{"x1", "x2", "x3"}, []string{"y4", "y5", "y6"}
 		all := slices.Concat(old, fresh)

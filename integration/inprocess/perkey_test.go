@@ -19,7 +19,7 @@ import (
 // copy is both in the cache and in the store in memory. The ceilings are 8% above the most that was
 // measured, because timers and the buffers of new connections vary. When a key takes less, lower them.
 func TestMemoryOfKeys(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	const size, writers = 64, 50
 	startAlone := func() *chainmail.Node { return start(t, chainmail.Config{Dev: true}) }
 	startThree := func() *chainmail.Node { return loopbackCluster(t, 3, nil)[0] }

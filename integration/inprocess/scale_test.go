@@ -155,7 +155,7 @@ func TestDoubleHalveAndLoseZone(t *testing.T) {
 // The members of a lost zone would gain each other's ranges if they left one by one. With five
 // replicas, two of them are in most replica sets.
 func TestLostZoneIsReplaced(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	for _, x := range []struct {
 		name, zoneByMember string

@@ -126,7 +126,7 @@ func (y *tally) kinds(t *testing.T, what string, names []string, counts map[stri
 // TestSim runs seeds, several at a time. For a failure it prints the seed, its options, the end of
 // the trace and the command that runs it again.
 func TestSim(t *testing.T) {
-	count := cmp.Or(*seeds, testenv.ByTier(10, 90, manySeeds))
+	count := cmp.Or(*seeds, testenv.ByTier(10, 40, manySeeds))
 	y := &tally{next: *start, end: *start + uint64(count), faults: map[string]int{}, reach: map[string]int{}, bad: map[uint64]string{}}
 	if *one != 0 {
 		y.next, y.end = *one, *one+1

@@ -16,7 +16,7 @@ import (
 
 var (
 	start   = flag.Uint64("start", 4, "first seed")
-	seeds   = flag.Uint64("seeds", 0, "number of seeds; 0: those of the gate")
+	seeds   = flag.Uint64("seeds", 0, "number of seeds; 0: the fixed ones")
 	maximum = flag.Duration("for", 0, "end after this time; 0: run all seeds")
 	rest    = flag.Duration("rest", 0, "how long a cluster is idle after its workload, for example 48h; 0: as its seed says")
 	verbose = flag.Bool("logs", false, "write the logs of all members to stderr")
@@ -30,9 +30,10 @@ const (
 	minIdleSpeedup = 60
 )
 
-// gateSeeds draw a rollout, other indexes, a declared loss, removals, faults of disks, and low limits
+// fixedSeeds draw a rollout, other indexes, a declared loss, removals, faults of disks, and low limits
 // with and without workers. They make few calls; a seed with many takes ten times as long.
-var gateSeeds = []uint64{1, 19, ingestingSeed, 70, 104, 108}
+// The gate runs the first three.
+var fixedSeeds = []uint64{1, 19, ingestingSeed, 70, 104, 108}
 
 // ingestingSeed lets durable members join a ring with keys.
 const ingestingSeed = 25
@@ -54,7 +55,7 @@ func TestWhole(t *testing.T) {
 		})
 	}
 	if *seeds == 0 {
-		for _, seed := range gateSeeds {
+		for _, seed := range fixedSeeds[:testenv.ByTier(0, 3, len(fixedSeeds))] {
 			run(seed)
 		}
 	}
