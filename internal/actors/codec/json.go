@@ -23,16 +23,25 @@ func ReadJSON(raw []byte, v any) error {
 	if m, ok := unmarshalTarget(v).(proto.Message); ok {
 		return protojson.Unmarshal(raw, m)
 	}
-	r := NewJSONReader(bytes.NewReader(raw))
-	if err := r.Decode(v); errors.Is(err, io.EOF) {
-		return errors.New("there is no JSON value")
-	} else if err != nil {
+	if !json.Valid(raw) {
+		return syntaxError(raw)
+	}
+	if err := decodeStrict(bytes.TrimSpace(raw), v); err != nil {
 		return schema.Explain(err, reflect.TypeOf(v).Elem())
 	}
-	if _, err := r.Token(); !errors.Is(err, io.EOF) {
+	return nil
+}
+
+// syntaxError says why text is not one JSON value.
+func syntaxError(text []byte) error {
+	err := json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage))
+	switch {
+	case errors.Is(err, io.EOF):
+		return errors.New("there is no JSON value")
+	case err == nil:
 		return errors.New("there is more text after the JSON value")
 	}
-	return nil
+	return err
 }
 
 // MarshalJSON returns the JSON of the value that v points to, in the form that ReadJSON reads.

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"reflect"
 	"strconv"
+	"sync"
 	"unicode/utf16"
 
 	"chainmail/internal/actors/schema"
@@ -96,9 +97,17 @@ func decodedAs(t reflect.Type) reflect.Type {
 	return t
 }
 
+// selfDecoding caches decodesItself, which is asked for each object and array of a request.
+var selfDecoding sync.Map
+
 func decodesItself(t reflect.Type) bool {
-	return implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[jsonv2.UnmarshalerFrom](),
-		reflect.TypeFor[encoding.TextUnmarshaler]())
+	does, isKnown := selfDecoding.Load(t)
+	if !isKnown {
+		does = implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[jsonv2.UnmarshalerFrom](),
+			reflect.TypeFor[encoding.TextUnmarshaler]())
+		selfDecoding.Store(t, does)
+	}
+	return does.(bool)
 }
 
 func elemTypeOf(t reflect.Type) reflect.Type {

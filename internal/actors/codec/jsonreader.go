@@ -27,17 +27,21 @@ func (r JSONReader) Decode(v any) error { return r.Decoder.Decode(&strictTarget{
 // strictTarget gets the text of a value from a json.Decoder, without a copy.
 type strictTarget struct{ v any }
 
-func (s *strictTarget) UnmarshalJSON(text []byte) error {
-	t := reflect.TypeOf(s.v)
+func (s *strictTarget) UnmarshalJSON(text []byte) error { return decodeStrict(text, s.v) }
+
+// decodeStrict decodes one valid JSON value, without spaces around it.
+func decodeStrict(text []byte, v any) error {
+	t := reflect.TypeOf(v)
 	if err := checkJSON(text, t); err != nil {
 		return err
 	}
-	if decodedAs(t) == nil { // such as a json.RawMessage, which may be large; a Decoder would copy it twice
-		return json.Unmarshal(text, s.v)
+	// These need no options of a Decoder, which costs more than a scalar, and would copy a json.RawMessage twice.
+	if t = decodedAs(t); t == nil || t.Kind() <= reflect.Float64 || t.Kind() == reflect.String {
+		return json.Unmarshal(text, v)
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
-	return decodeExact(d, s.v)
+	return decodeExact(d, v)
 }
 
 var longInteger = regexp.MustCompile(`[0-9]{16}`)
@@ -53,7 +57,7 @@ func UnmarshalMessage(c Codec, body []byte, v any) error {
 
 func decodeExact(d *json.Decoder, v any) error {
 	d.UseNumber()
-	if err := d.Decode(v); err != nil {
+	if err := d.Decode(v); err != nil || !mayBeDeep(JSON, reflect.TypeOf(v)) {
 		return err
 	}
 	return convertNumbers(reflect.ValueOf(v))
