@@ -67,7 +67,7 @@ func partTransfer(count int, dir, typ string) (values, error) {
 		verb := args[1]
 		used, err := a.measure(verb, func() error {
 			began := time.Now()
-			err := a.run(args...)
+			err := a.run(append(args, "--timeout", "1h")...)
 			v[verb+"/rate"] = float64(count) / time.Since(began).Seconds()
 			return err
 		})

@@ -54,6 +54,7 @@ type Backend struct {
 
 	reserve   uint64 // see store.Space.ReserveBytes
 	reclaimer reclaimer
+	flattener flattener
 	writer    writerState
 	incoming  incoming
 
@@ -458,6 +459,9 @@ func (b *Backend) maintain() {
 		}
 		if b.reclaimer.start(b.db, b.Space()) {
 			b.users.Go(func() { b.reclaimer.compact(b.ctx, b.db, b.reserve/4) })
+		}
+		if b.flattener.start(b.db) {
+			b.users.Go(func() { b.flattener.compact(b.ctx, b.db) })
 		}
 	}
 }
