@@ -41,6 +41,7 @@ type agents struct {
 	network *slowNetwork // between the members; nil: they reach each other directly
 	calls   atomic.Int64 // made so far; it selects the next key
 
+	memoryBytes       int  // of each member; 0: agentMemoryBytes
 	hasOutsideCallers bool // the members have outsideTypes and outsideMemoryBytes
 	// publicAddrs has the public_addr of each member. If it is nil, they have none.
 	publicAddrs map[string]string
@@ -103,7 +104,7 @@ func copyDir(to, from string) error {
 
 // add configures and starts new members.
 func (a *agents) add(ids ...string) (err error) {
-	memoryBytes := agentMemoryBytes
+	memoryBytes := cmp.Or(a.memoryBytes, agentMemoryBytes)
 	if a.hasOutsideCallers {
 		memoryBytes = outsideMemoryBytes
 	}

@@ -22,6 +22,8 @@ var customers = actor.NewType("customer", actor.Options[customer]{})
 const (
 	fewRowsPart  = "transfer 100000 DIR customer"
 	manyRowsPart = "transfer 1000000 DIR customer"
+	// transferMemoryBytes gives members the caches that they have by default, without a limit.
+	transferMemoryBytes = 1 << 30
 	// maxTransferGrowth is by how much the processor time may grow with ten times the rows.
 	maxTransferGrowth = 12
 	// maxMemoryGrowth allows for the buffers that few rows do not fill, and for the garbage collector.
@@ -47,11 +49,15 @@ func transferRows() []row {
 
 // partTransfer imports rows of customers into an empty cluster, and exports them. typ is customer or kv.
 func partTransfer(count int, dir, typ string) (values, error) {
-	a, err := startAgents(dir, "", founders)
+	a, err := newAgents(dir, "")
 	if err != nil {
 		return nil, err
 	}
 	defer a.stop()
+	a.memoryBytes = transferMemoryBytes
+	if err := a.add(founders...); err != nil {
+		return nil, err
+	}
 	in, out := filepath.Join(dir, "in.jsonl"), filepath.Join(dir, "out.jsonl")
 	if err := writeCustomers(in, typ, count); err != nil {
 		return nil, err
