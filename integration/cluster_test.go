@@ -370,7 +370,7 @@ func (c *cluster) importRows(k int) {
 	all, _, err := rows.Read(bytes.NewReader(navaids.CSV), "navaids.csv", "id")
 	c.must(err)
 	c.rows = all[:k]
-	n, err := rows.Import(waitContext(c.t), c.client, rows.Each(c.rows), callTimeout(), func(int) {})
+	n, err := rows.Import(waitContext(c.t), c.client, rows.Each(c.rows), time.Minute, func(int) {})
 	if err != nil || n != k {
 		c.t.Fatalf("%d rows imported: %v", n, err)
 	}
