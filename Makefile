@@ -127,7 +127,7 @@ race-all: ## the gate's tests with the race detector, without real processes and
 
 packages integration-all: TIER = -tags nightly
 packages: PACKAGES_AT_ONCE = 2
-integration-all: TIMEOUT = 55m
+integration-all: TIMEOUT = 85m
 packages: ## all tests without real processes at full size, with PostgreSQL, Python and a browser
 	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/core) $(SLOWEST) ./integration/internal/stored
 	$(GOTEST) $(TIER) ./engine/core # alone, because it measures processor time

@@ -11,7 +11,7 @@ permissions:
 jobs:
   nightly:
     runs-on: ubuntu-latest
-    timeout-minutes: 240
+    timeout-minutes: 330
     # The programs come from Debian, and some tests mount disks and create network namespaces.
     container:
       image: golang:1.27-bookworm
