@@ -245,6 +245,7 @@ func TestStoredMessagesKeepTheirMeaningInRollback(t *testing.T) {
 
 // Version 0.1.0 let a program remove a field at any time, and ran stored messages without it.
 func TestStoredMessagesLoseFieldThatWasRemovedBeforeUpgrade(t *testing.T) {
+	testenv.SkipIfRace(t) // it changes upgrade.Features while members run
 	for name, isFinal := range map[string]bool{"version 1": false, "finalized": true} {
 		t.Run(name, func(t *testing.T) {
 			released := upgrade.Features

@@ -98,11 +98,17 @@ func TestOneWorkerIsFull(t *testing.T) {
 // must free each message as soon as it has processed it.
 func TestProcessedInputsAreFreed(t *testing.T) {
 	w := startProbe(t, nil, oneWorker).workers[0]
-	answer := &protocol.Answer{ID: 1, Result: protocol.Result{Body: make([]byte, 1<<20)}}
-	body := weak.Make(&answer.Result.Body[0])
+	var body weak.Pointer[byte]
 	isFreed := make(chan bool)
 	w.lock.Lock() // so that both items are in one batch
-	w.enqueue(item{in: &core.Recv{Msg: protocol.Message{From: "a", To: "a", Body: answer}}, shards: 1})
+	// If this goroutine were preempted, the collector would take a dead variable in its frame for a pointer.
+	var sender sync.WaitGroup
+	sender.Go(func() {
+		answer := &protocol.Answer{ID: 1, Result: protocol.Result{Body: make([]byte, 1<<20)}}
+		body = weak.Make(&answer.Result.Body[0])
+		w.enqueue(item{in: &core.Recv{Msg: protocol.Message{From: "a", To: "a", Body: answer}}, shards: 1})
+	})
+	sender.Wait()
 	w.enqueue(item{shards: 1, do: func(*core.Core) {
 		runtime.GC()
 		isFreed <- body.Value() == nil

@@ -43,7 +43,7 @@ func TestWrongRequests(t *testing.T) {
 		{"GET", "/v1/actors/kv/absent/get", ``, 404, "not-found"},
 		{"POST", "/v1/actors/kv/" + strings.Repeat("k", 1025) + "/put", `{"value":"x"}`, 422, "rejected"},
 		{"POST", "/v1/actors/kv/big/put", fmt.Sprintf(`{"value":%q}`, strings.Repeat("x", 1<<20+1)), 422, "rejected"},
-		{"POST", "/v1/actors/kv/huge/put", fmt.Sprintf(`{"value":%q}`, strings.Repeat("x", 3<<20)), 422, "rejected"},
+		{"POST", "/v1/actors/kv/huge/put?timeout=1m", fmt.Sprintf(`{"value":%q}`, strings.Repeat("x", 3<<20)), 422, "rejected"},
 		{"POST", "/v1/changes:plan", "{}" + strings.Repeat(" ", 3<<20), 400, "bad-request"},
 		{"POST", "/v1/join", `{"addresses":["127.0.0.1:1"]}`, 409, "formed"},
 		{"POST", "/v1/bootstrap", `{"voters":{"m9":"h:1"}}`, 409, "formed"},

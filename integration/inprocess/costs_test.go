@@ -139,16 +139,6 @@ func threeSteps(ctx workflow.Context, n int) (_ int, err error) {
 	return n, err
 }
 
-// keysOwnedBy returns enough keys of a member that periodic work adds little to the cost of each.
-func keysOwnedBy(c *chainmailtest.Cluster, member int, typ string) (keys []string) {
-	for i := 0; len(keys) < 50; i++ {
-		if key := fmt.Sprint("k", i); c.Owner(typ, key) == member {
-			keys = append(keys, key)
-		}
-	}
-	return keys
-}
-
 // measureCost calls each key once, and returns the rounded mean of their costs.
 func measureCost(t *testing.T, c *chainmailtest.Cluster, keys []string, call func(key string) error) cost {
 	var from, to runtime.MemStats

@@ -227,6 +227,7 @@ func (s finalizingSource) ReadChanges(ctx context.Context, q snapshot.Query) (sn
 
 // Before upgrade.PackedSums, members end the pages themselves, and the files have no index.
 func TestIncrementalSnapshotsAcrossAnUpgrade(t *testing.T) {
+	testenv.SkipIfRace(t) // it changes upgrade.Features while members run
 	released := upgrade.Features
 	defer func() { upgrade.Features = released }()
 	upgrade.Features = released[:upgrade.PackedSums]

@@ -67,3 +67,13 @@ func TestLargePutsDoNotCongestSlowLinks(t *testing.T) {
 		}
 	})
 }
+
+// keysOwnedBy returns enough keys of a member that periodic work adds little to the cost of each.
+func keysOwnedBy(c *chainmailtest.Cluster, member int, typ string) (keys []string) {
+	for i := 0; len(keys) < 50; i++ {
+		if key := fmt.Sprint("k", i); c.Owner(typ, key) == member {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}

@@ -173,7 +173,8 @@ func TestLargestMessageGetsThrough(t *testing.T) {
 		{"list", "[" + strings.Repeat("0,", codec.MaxJSONValues) + "0]", "JSON values"},
 	} {
 		w := httptest.NewRecorder()
-		s.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "http://localhost/v1/actors/sink/k/"+c.method, strings.NewReader(c.body)))
+		target := "http://localhost/v1/actors/sink/k/" + c.method + "?timeout=1m" // the race detector reads JSON slowly
+		s.ServeHTTP(w, httptest.NewRequest(http.MethodPost, target, strings.NewReader(c.body)))
 		if !strings.Contains(w.Body.String(), c.want) {
 			t.Errorf("%s of %d bytes: got %d %.200s, want %s", c.method, len(c.body), w.Code, w.Body, c.want)
 		}

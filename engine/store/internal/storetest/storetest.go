@@ -216,7 +216,10 @@ func sizes(t *testing.T, open Open) {
 
 // Ingest adds new copies to a store with one shard as a bulk copy does, in parts of the given length.
 func Ingest(s *store.Store, puts []protocol.Put, length int) error {
-	return cmp.Or(Spool(s, puts, length), s.Ingest(context.Background(), []int{0}))
+	if err := Spool(s, puts, length); err != nil {
+		return err
+	}
+	return s.Ingest(context.Background(), []int{0})
 }
 
 // Spool is like Ingest, but ends when the spool is sealed.
