@@ -240,9 +240,10 @@ func (f *flood) start(ctx context.Context) {
 	callers(40, func() string { return "POST /v1/actors/kv/k/put" + body })
 	callers(10, func() string { return "GET /v1/actors?type=kv&prefix=large/" + head + "\r\n" })
 	var fields strings.Builder // net/http holds each at twenty times its size
-	for i := 0; fields.Len() < 11<<10; i++ {
+	for i := range http.DefaultMaxHeaderValueCount - 2 {
 		fields.WriteString(strconv.FormatInt(int64(i), 36) + ":\n")
 	}
+	fields.WriteString("long:" + strings.Repeat("x", 11<<10-fields.Len()))
 	for _, bytes := range []int{2000, fields.Len()} {
 		callers(130, func() string { return "GET /readyz" + head + fields.String()[:bytes] })
 	}
