@@ -22,7 +22,7 @@ var customers = actor.NewType("customer", actor.Options[customer]{})
 const (
 	fewRowsPart  = "transfer 100000 DIR customer"
 	manyRowsPart = "transfer 1000000 DIR customer"
-	// transferMemoryBytes gives members the caches that they have by default, without a limit.
+	// transferMemoryBytes is the memory for which a member without a limit sizes its caches.
 	transferMemoryBytes = 1 << 30
 	// maxTransferGrowth is by how much the processor time may grow with ten times the rows.
 	maxTransferGrowth = 12

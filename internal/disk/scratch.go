@@ -26,10 +26,10 @@ var ErrScratch = errors.New("cannot keep the input in a temporary file")
 // Scratch is temporary storage for input that must be read more than once. The zero value is ready for use.
 // It is not safe for concurrent use.
 type Scratch struct {
-	memory    []byte // all bytes, while file is nil
-	file      *os.File
-	createErr error // why there is no file, although one was wanted
-	room      int64 // the size that file may reach before the free space is checked again
+	memory       []byte // all bytes, while file is nil
+	file         *os.File
+	createErr    error // why there is no file, although one was wanted
+	checkedBytes int64 // the size that file may reach before the free space is checked again
 }
 
 // WriteAt implements io.WriterAt.
@@ -42,7 +42,7 @@ func (s *Scratch) WriteAt(p []byte, offset int64) (int, error) {
 	}
 	switch {
 	case s.file != nil:
-		if err := s.makeRoom(end); err != nil {
+		if err := s.checkSpace(end); err != nil {
 			return 0, scratchError(err)
 		}
 		n, err := s.file.WriteAt(p, offset)
@@ -82,10 +82,10 @@ func (s *Scratch) moveToFile() error {
 	return err
 }
 
-// makeRoom fails if the disk has less free space than the file's new size, and less than MaxReserveBytes.
+// checkSpace fails if the disk has less free space than the file's new size, and less than MaxReserveBytes.
 // So an endless input does not fill the disk of a member, and a small one fits on a disk that is almost full.
-func (s *Scratch) makeRoom(size int64) error {
-	if size <= s.room {
+func (s *Scratch) checkSpace(size int64) error {
+	if size <= s.checkedBytes {
 		return nil
 	}
 	var space syscall.Statfs_t
@@ -95,7 +95,7 @@ func (s *Scratch) makeRoom(size int64) error {
 	if free := space.Bavail * uint64(space.Bsize); free < uint64(min(size, MaxReserveBytes)) {
 		return fmt.Errorf("the file has %d MiB, and its disk has only %d MiB left", size>>20, free>>20)
 	}
-	s.room = size + scratchMemoryBytes
+	s.checkedBytes = size + scratchMemoryBytes
 	return nil
 }
 

@@ -32,7 +32,7 @@ func ReadJSON(raw []byte, v any) error {
 	return nil
 }
 
-// syntaxError says why text is not one JSON value.
+// syntaxError returns the error for a text that is not exactly one JSON value.
 func syntaxError(text []byte) error {
 	err := json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage))
 	switch {
