@@ -42,7 +42,7 @@ type agents struct {
 	calls   atomic.Int64 // made so far; it selects the next key
 
 	memoryBytes       int  // of each member; 0: agentMemoryBytes
-	hasOutsideCallers bool // the members have outsideTypes and outsideMemoryBytes
+	hasOutsideCallers bool // the members have outsideTypes
 	// publicAddrs has the public_addr of each member. If it is nil, they have none.
 	publicAddrs map[string]string
 
@@ -105,9 +105,6 @@ func copyDir(to, from string) error {
 // add configures and starts new members.
 func (a *agents) add(ids ...string) (err error) {
 	memoryBytes := cmp.Or(a.memoryBytes, agentMemoryBytes)
-	if a.hasOutsideCallers {
-		memoryBytes = outsideMemoryBytes
-	}
 	memory := cmp.Or(os.Getenv(memoryVariable), fmt.Sprint(memoryBytes))
 	limits := fmt.Sprintf("memory = %q\n", memory)
 	if a.publicAddrs != nil {

@@ -53,6 +53,7 @@ func partFollowers(count int, dir string) (values, error) {
 		return nil, err
 	}
 	a.hasOutsideCallers = true
+	a.memoryBytes = outsideMemoryBytes
 	a.publicAddrs = map[string]string{}
 	defer a.stop()
 	if err := a.add(founders...); err != nil {

@@ -201,6 +201,7 @@ func partOutside(name, dir string, seconds int) (values, error) {
 	}
 	defer a.stop()
 	a.hasOutsideCallers = true
+	a.memoryBytes = outsideMemoryBytes
 	if err := a.add(founders...); err != nil {
 		return nil, err
 	}
