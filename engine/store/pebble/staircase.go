@@ -38,8 +38,12 @@ func (f *flattener) compact(ctx context.Context, db *pebble.DB) {
 		return
 	}
 	for _, bottom := range findStaircases(levels[0]) {
-		// Pebble adds the steps above. A range up to the top would overlap the memtable, and flush it.
-		db.Compact(ctx, bottom.Smallest.UserKey, append(slices.Clone(bottom.Largest.UserKey), 0), false)
+		// One key is enough, because Pebble adds the steps above. It compacts the range in all lower levels too,
+		// so that of a wide table could take more than the reserve of disk space.
+		key := bottom.Smallest.UserKey
+		if ctx.Err() != nil || db.Compact(ctx, key, append(slices.Clone(key), 0), false) != nil {
+			return
+		}
 	}
 }
 
@@ -59,8 +63,7 @@ func findStaircases(tables []pebble.SSTableInfo) (bottoms []pebble.SSTableInfo) 
 			}
 		}
 		steps[i] = top
-		// A pile of tables is left to Pebble. Its keys may be random, and a compaction down to the last level
-		// would then rewrite much of the store.
+		// Pebble itself compacts a pile of tables, in which many lie above one key.
 		isStaircase := top.height >= minStaircaseSublevels && below < top.height/2
 		if isStaircase && !isFound[top.bottom] {
 			isFound[top.bottom] = true

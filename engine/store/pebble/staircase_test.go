@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/engine/protocol"
@@ -36,6 +37,40 @@ func TestAlmostSortedKeysKeepLevel0Shallow(t *testing.T) {
 	testenv.Eventually(t, "level 0 is shallow", func() bool { return b.db.Metrics().Levels[0].Sublevels < minStaircaseSublevels })
 	if n := b.db.Metrics().Flush.Count; b.Usage().IsBehind || n > flushes {
 		t.Errorf("got %d flushes and a store that is behind: %t, want %d and false", n, b.Usage().IsBehind, flushes)
+	}
+}
+
+// Random writes before an import leave a bottom table that is as wide as its span.
+func TestStaircaseOnWideTableRewritesLittle(t *testing.T) {
+	const records, valueBytes, step = 1000, 1000, 10
+	o := &pebble.Options{FS: vfs.NewMem(), DisableAutomaticCompactions: true, LBaseMaxBytes: 64 << 10}
+	for level := range o.TargetFileSizes {
+		o.TargetFileSizes[level] = 32 << 10
+	}
+	db, err := pebble.Open("", o)
+	check(t, err)
+	defer db.Close()
+	random := rand.NewChaCha8([32]byte{})
+	flush := func(names ...int) {
+		value := make([]byte, valueBytes)
+		for _, name := range names {
+			random.Read(value)
+			check(t, db.Set(binary.BigEndian.AppendUint64(nil, uint64(name)), value, pebble.NoSync))
+		}
+		check(t, db.Flush())
+	}
+	flush(rand.New(random).Perm(records)...)
+	check(t, db.Compact(t.Context(), []byte{0}, []byte{1}, false))
+	before := db.Metrics().Total().TableBytesCompacted
+	flush(0, records-1)
+	for i := 1; i < minStaircaseSublevels; i++ {
+		flush(i*step, (i+1)*step)
+	}
+	new(flattener).compact(t.Context(), db)
+	m := db.Metrics()
+	if got := m.Total().TableBytesCompacted - before; m.Levels[0].Sublevels > 0 || got > records*valueBytes/4 {
+		t.Errorf("got %d sublevels after compacting %d bytes, want none after at most a quarter of %d",
+			m.Levels[0].Sublevels, got, records*valueBytes)
 	}
 }
 
