@@ -88,7 +88,7 @@ func TestFullBudgetFitsTheMemoryLimit(t *testing.T) {
 	if peak.Load() > memoryLimit*11/10 {
 		t.Errorf("got %d MiB, want at most 1.1 times %d MiB", peak.Load()>>20, memoryLimit>>20)
 	}
-	for _, name := range []string{"key_cache", "block_cache", "writes", "inbox", "mailboxes", "loads", "large_states", "listings",
+	for _, name := range []string{"key_cache", "block_cache", "inbox", "mailboxes", "loads", "large_states", "listings",
 		"client_requests", "client_answers", "http_requests", "http_headers", "http_answers", "http_watchers"} {
 		if fullest[name] < 0.7 {
 			t.Errorf("the account %s was at most %.2f full, so the test has shown too little", name, fullest[name])

@@ -48,8 +48,9 @@ func setup(ctx context.Context, n *chainmail.Node, routes *http.ServeMux) error 
 	routes.Handle("POST /measure/{key}", httpapi.Method(n, measure))
 	routes.HandleFunc("GET /events", silentEvents)
 	b := member.Of(n).Budget
-	for _, a := range []*budget.Account{&b.Replication, &b.Transfers, &b.Parked, &b.ColdWrites, &b.Outcomes, &b.Changes,
-		&b.ApplicationRequests.Account} {
+	// Only a slow disk keeps Writes full.
+	for _, a := range []*budget.Account{&b.Replication, &b.Transfers, &b.Parked, &b.ColdWrites, &b.Writes, &b.Outcomes,
+		&b.Changes, &b.ApplicationRequests.Account} {
 		ballast = append(ballast, bytes.Repeat([]byte{1}, a.Share())) // zeros would not be resident
 	}
 	begin := make(chan os.Signal, 1)
