@@ -10,7 +10,7 @@ import (
 	"io"
 	"reflect"
 	"sync"
-	"time"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -22,6 +22,9 @@ import (
 func ReadJSON(raw []byte, v any) error {
 	if m, ok := unmarshalTarget(v).(proto.Message); ok {
 		return protojson.Unmarshal(raw, m)
+	}
+	if !utf8.Valid(raw) { // the decoder would replace the invalid bytes
+		return errors.New("the JSON is not valid UTF-8")
 	}
 	if !json.Valid(raw) {
 		return syntaxError(raw)
@@ -71,7 +74,7 @@ var hiddenFields sync.Map // of reflect.Type to bool
 func HasHiddenFields(t reflect.Type) bool {
 	has, ok := hiddenFields.Load(t)
 	if !ok {
-		has = findHiddenField(t, map[reflect.Type]bool{reflect.TypeFor[time.Time](): true})
+		has = findHiddenField(t, map[reflect.Type]bool{timeType: true, jsonNumberType: true})
 		hiddenFields.Store(t, has)
 	}
 	return has.(bool)

@@ -67,6 +67,7 @@ func TestJSONReaderDropsNothing(t *testing.T) {
 		`{"Free":[{"a":1,"a":2}]}`:           `"a" occurs twice`,
 		`{"Raw":{"a":1,"a":2}}`:              `"a" occurs twice`,
 		" ":                                  "no JSON value",
+		"{\"Free\":\"B\xe4r\"}":              "not valid UTF-8",
 		`{"Pairs":[[1,2],[1,2,3]]}`:          "more than the 2 elements",
 	} {
 		if err := ReadJSON([]byte(text), new(message)); !strings.Contains(fmt.Sprint(err), want) {

@@ -16,9 +16,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// implements reports whether a type, or a pointer to it, implements one of the given interfaces.
+// implements reports whether a type, or a pointer to it, implements one of the given interfaces. The methods
+// of json.Number do not count: clusters have registered it as a string, and would refuse another kind.
 func implements(t reflect.Type, some ...reflect.Type) bool {
-	return t.Kind() != reflect.Interface && slices.ContainsFunc(some, func(i reflect.Type) bool {
+	return t.Kind() != reflect.Interface && deref(t) != jsonNumberType && slices.ContainsFunc(some, func(i reflect.Type) bool {
 		return t.Implements(i) || reflect.PointerTo(t).Implements(i)
 	})
 }

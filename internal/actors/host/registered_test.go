@@ -2,6 +2,7 @@ package host_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/netip"
 	"os"
@@ -29,6 +30,14 @@ type everyValue struct {
 	Address netip.Addr
 }
 
+// libraryValues has the types whose declarations have changed between versions of Go.
+type libraryValues struct {
+	Number   json.Number
+	Optional *json.Number
+	ByNumber map[json.Number]int
+	Raw      json.RawMessage
+}
+
 type everyField struct {
 	Value everyValue `page:"value"`
 	Group struct {
@@ -41,7 +50,7 @@ type everyField struct {
 }
 
 // Members compare these lines with those of other versions, in the Raft log and in stored outcomes.
-// testdata/registered.txt has what 0.1.0 registers. Later versions may only add to it.
+// testdata/registered.txt has what 0.1.0 registers with Go 1.26. Later versions may only add to it.
 func TestTypesRegisterWhatTheReleasesDid(t *testing.T) {
 	types := []actor.Registered{
 		lock.Type, queue.Type, cron.Type, topic.New[int]("topic", topic.Options{}), workflow.NewLimit("limit", 1),
@@ -52,7 +61,9 @@ func TestTypesRegisterWhatTheReleasesDid(t *testing.T) {
 	for name, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON} {
 		typ := actor.NewType(name, actor.Options[everyField]{Codec: c})
 		actor.Handle(typ, "set", func(context.Context, *everyField, everyValue) ([]string, error) { return nil, nil })
-		types = append(types, typ)
+		library := actor.NewType(name+"-library", actor.Options[libraryValues]{Codec: c})
+		actor.Handle(library, "set", func(context.Context, *libraryValues, libraryValues) (json.Number, error) { return "", nil })
+		types = append(types, typ, library)
 	}
 	got := registeredLines(t, types)
 	want, err := os.ReadFile("testdata/registered.txt")
