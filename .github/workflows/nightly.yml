@@ -20,6 +20,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the upgrade tests build an older commit
+      - uses: mamba-org/setup-micromamba@v2 # for Kubernetes and SeaweedFS
       - run: make nightly
         env: # the checkout belongs to another user than the container's
           GIT_CONFIG_COUNT: 1
