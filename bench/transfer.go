@@ -34,7 +34,7 @@ const (
 func transferRows() []row {
 	rows := []row{{name: "transfer/import", what: "100,000 rows of a type with four fields are imported", unit: "rows/s",
 		ours: source{fewRowsPart, "import/rate"}, beside: "the same as values of kv",
-		theirs: source{"transfer 100000 DIR kv", "import/rate"}, target: 0.8, slow: "2 minutes"}}
+		theirs: source{"transfer 100000 DIR kv", "import/rate"}, target: 0.8, slow: "4 minutes", slowRounds: 3}}
 	for _, verb := range []string{"import", "export"} {
 		grown := func(value, what, unit string, growth float64) row {
 			return row{name: "transfer/1m/" + verb + "/" + value, what: "an " + verb + " of 1 million rows: " + what, unit: unit,
