@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"net"
 	"net/http"
@@ -19,6 +20,9 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/cron"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/engine/protocol"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
@@ -494,6 +498,89 @@ func TestImportWaitsForMembers(t *testing.T) {
 		s.expect("counter add a", exitFailed, "overloaded")
 		time.AfterFunc(time.Minute, func() { s.short.Delete("m0") }) // longer than keys recognize a repeat
 		s.expect(line, exitOK, "1 row")
+	})
+}
+
+// guestRows returns the export of keys that have a unique value and one entry of a log.
+func guestRows(prefix string, count int) string {
+	const rows = `{"key":"KEY","schema":0,"state":{"Mail":"KEY"},"logs":{"Notes":{"first":0,"next":1}}}
+{"key":"KEY","log":"Notes","entry":{"key":"","offset":0,"time":"2000-01-01T00:00:00Z","value":"KEY"}}
+`
+	var all strings.Builder
+	for i := range count {
+		all.WriteString(strings.ReplaceAll(rows, "KEY", fmt.Sprintf("%s%03d", prefix, i)))
+	}
+	return all.String()
+}
+
+// All members are replaced. One is killed during an import, an export and the erasure of its key.
+func TestImportExportAndErasureOutlastAChange(t *testing.T) {
+	testenv.SkipIfShort(t)
+	type guest struct {
+		Mail  string
+		Notes actor.Log[string]
+	}
+	guests := actor.NewType("guest", actor.Options[guest]{})
+	byMail := actor.Unique(guests, "mail", func(g *guest) []string { return []string{g.Mail} })
+	feed := topic.NewFeed("guests", guests, topic.Options{Partitions: 1})
+	const count, latency = 70, 10 * time.Millisecond
+	old, added := guestRows("old", 5), guestRows("new", count)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		o := chainmailtest.Options{Types: []actor.Registered{guests, feed}, Latency: latency}
+		s, ctx := &scene{t: t, Cluster: chainmailtest.New(t, o)}, t.Context()
+		s.do("cluster actors import guest " + s.file("old", old+guestRows("gone", 1)))
+		owner := s.Owner("guest", "gone000")
+		s.Standby(3)
+		mayStore := make(chan struct{})
+		held := &faultyRequests{scene: s, fault: func(n int32) error {
+			if n > 1 { // the first request only checks the file
+				<-mayStore
+			}
+			return nil
+		}}
+		expectImport := s.beginOver(ctx, held, "actors import guest --overwrite "+s.file("new", added))
+		s.until("the file is checked", func() bool { return held.count.Load() > 1 })
+		s.do("cluster change apply --members m3,m4,m5 --yes --detach")
+		placement := func() *membership.Placement { return coordinator.Of(s.Any()).Placement() }
+		s.until("quorums need both rings", func() bool { return placement().Stage == membership.StageSwitch })
+		close(mayStore)
+		s.do("cluster actors erase guest gone000 --yes --detach")
+		time.AfterFunc(latency, func() { s.Kill(owner) }) // less than one round trip
+		s.until("the change ends", func() bool {
+			if got := s.export("guest --prefix old"); got != old {
+				t.Fatalf("got the export\n%s\nwant\n%s", got, old)
+			}
+			return placement().Running == nil
+		})
+		expectImport(exitOK, fmt.Sprint(count, " rows"))
+		s.Kill(0, 1, 2)
+		s.Skip(0)
+		s.until("the erasure is complete", func() bool {
+			waitsFor, err := member.Of(s.Any()).Host.ErasureWaitsFor(ctx, protocol.Key{Type: "guest", Name: "gone000"})
+			return waitsFor == "" && err == nil
+		})
+
+		if got := s.export("guest"); got != added+old {
+			t.Errorf("got the export\n%s\nwant\n%s", got, added+old)
+		}
+		if got, err := byMail.Get(ctx, s, "new069"); err != nil || got.Key != "new069" {
+			t.Errorf("got %+v, %v from the index, want new069", got, err)
+		}
+		events := map[string]int{} // by the first letters of the state's mail
+		for e, err := range feed.ReadBackward(ctx, s, nil) {
+			switch {
+			case err != nil:
+				t.Fatal(err)
+			case e.Value.State == nil:
+				events["none of "+e.Key]++
+			default:
+				events[e.Value.State.Mail[:3]]++
+			}
+		}
+		// Each row is one event, and so is the erasure.
+		if want := map[string]int{"new": 2 * count, "old": 10, "none of gone000": 3}; !maps.Equal(events, want) {
+			t.Errorf("got the events %v, want %v", events, want)
+		}
 	})
 }
 

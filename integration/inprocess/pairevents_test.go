@@ -113,6 +113,20 @@ var rolloutPairs = map[string]func(*pair, string){
 		p.restore("card", key, saved)
 		p.want("the sum after the restore", p.write(key, edit{Add: 4}), 104)
 	},
+	"erase": func(p *pair, key string) {
+		during, after := key+"-during", key+"-after"
+		p.write(during, edit{Add: 1, Mail: during})
+		p.write(after, edit{Add: 1, Mail: after})
+		p.next()
+		p.erase(during)
+		p.next()
+		p.erase(after)
+		for erased, mail := range map[string]string{during: after, after: during} {
+			p.want("the highest sum in the feed", slices.Max(p.changes(erased)), -1)
+			p.write(erased, edit{Add: 2, Mail: mail})
+			p.wantSum(erased, 2)
+		}
+	},
 }
 
 func TestSchemaRolloutPairs(t *testing.T) {
@@ -315,6 +329,39 @@ var lossPairs = map[string]func(*pair, string){
 			kinds.Kept)
 		p.restore("card", key, saved)
 		p.wantSum(key, 3)
+	},
+	"import": func(p *pair, _ string) {
+		key := p.lost("card")
+		for range 2 {
+			p.next()
+			p.want("kept keys", p.importCards(keeping, cardRows(key, 1)).Kept, 0)
+		}
+		p.wantSum(key, 1)
+	},
+	"import of a log": func(p *pair, _ string) {
+		key := p.lost("card")
+		rows := cardRows(key, 1, "a", "b")
+		p.importCards(keeping, rows[:2])
+		for range 2 {
+			p.next()
+			p.want("appended entries", p.importCards(keeping, rows).Entries, 1)
+		}
+		p.wantNotes(key, "a", "b")
+	},
+	"erase": func(p *pair, _ string) {
+		key := p.lost("card")
+		p.write(key, edit{Add: 1}, once)
+		p.next()
+		p.erase(key)
+		p.next()
+		p.wantSum(key, 1)
+		p.want("a repeat after the loss", p.write(key, edit{Add: 1}, once), 1)
+		p.write(key, edit{Add: 2})
+		p.erase(key)
+		_, err := p.edit.Ask(p.ctx, p, key, edit{Add: 1}, once)
+		p.wantError("a repeat after the second erasure", err, rpc.ErrKeyReused)
+		p.wantSum(key, -1)
+		p.want("the highest sum in the feed", slices.Max(p.changes(key)), -1)
 	},
 }
 

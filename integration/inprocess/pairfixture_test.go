@@ -2,10 +2,13 @@ package inprocess
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 	"maps"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +17,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
+	"chainmail/internal/api"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
@@ -298,7 +302,7 @@ func (p *pair) wantWatched(got []int, sums ...int) {
 	p.want("changes", got, slices.DeleteFunc(sums, wasSkipped))
 }
 
-// changes returns the sums of a card in the change feed, like watch.
+// changes returns the sums of a card in the change feed, like watch. An erased state is -1 too.
 func (p *pair) changes(key string) (sums []int) {
 	p.Skip(0)
 	for e, err := range p.feed.ReadBackward(p.ctx, p, nil) {
@@ -339,4 +343,48 @@ func (p *pair) backup(typ, key string, snapshot uint64) map[string][]byte {
 
 func (p *pair) restore(typ, key string, pages map[string][]byte) {
 	must(member.Of(p.Any()).Restore(p.ctx, typ, key, pages, true))
+}
+
+// operate posts an operator's request to a member, and returns the body of the answer.
+func (p *pair) operate(path, body string) []byte {
+	p.t.Helper()
+	s, w := api.NewServer(p.Any(), api.Options{}), httptest.NewRecorder()
+	defer s.Close()
+	s.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "http://localhost/v1/"+path, strings.NewReader(body)))
+	if w.Code >= http.StatusMultipleChoices {
+		p.t.Errorf("%s: %s: got %d, %s, want success", p.name, path, w.Code, w.Body)
+	}
+	return w.Body.Bytes()
+}
+
+// cardRows returns the rows of a card in an export: its state, and then each note.
+func cardRows(key string, sum int, notes ...string) []string {
+	rows := []string{fmt.Sprintf(`{"key":%q,"state":{"Sum":%d},"logs":{"Notes":{"next":%d}}}`, key, sum, len(notes))}
+	for i, note := range notes {
+		rows = append(rows, fmt.Sprintf(`{"key":%q,"log":"Notes","entry":{"offset":%d,"value":%q}}`, key, i, note))
+	}
+	return rows
+}
+
+var keeping, overwriting = api.ImportOptions{Keep: true}, api.ImportOptions{}
+
+func (p *pair) importCards(o api.ImportOptions, rows []string) (result api.Imported) {
+	p.t.Helper()
+	body := fmt.Sprintf(`{"keep":%t,"rows":[%s]}`, o.Keep, strings.Join(rows, ","))
+	must(0, json.Unmarshal(p.operate("import/card", body), &result))
+	return result
+}
+
+// erase erases a card, and waits until that is complete.
+func (p *pair) erase(key string) {
+	p.t.Helper()
+	p.operate("erasures/card/"+key, "")
+	p.awaitErasure(key)
+}
+
+func (p *pair) awaitErasure(key string) {
+	p.t.Helper()
+	until(p.t, "the erasure of "+key+" is complete", func() bool {
+		return must(member.Of(p.Any()).Host.ErasureWaitsFor(p.ctx, protocol.Key{Type: "card", Name: key})) == ""
+	})
 }

@@ -51,6 +51,16 @@ func TestDeletePairs(t *testing.T) {
 			must(0, p.onLog.Subscribe(p.ctx, p, key))
 			p.wantSum(key, 2)
 		},
+		"import": func(p *pair, key string) {
+			rows := cardRows(key, 1, "a", "b")
+			p.importCards(keeping, rows[:2])
+			p.write(key, edit{Deletes: true})
+			p.importCards(keeping, rows[2:]) // the rest of the log must not create the key
+			p.wantSum(key, -1)
+			p.importCards(keeping, cardRows(key, 2, "c"))
+			p.wantSum(key, 2)
+			p.wantNotes(key, "c")
+		},
 	})
 }
 
@@ -142,6 +152,23 @@ func TestWatchPairs(t *testing.T) {
 			p.restore("card", key, saved)
 			p.want("changes by the restore", sums(), []int{1})
 		},
+		"import": func(p *pair, key string) {
+			sums := p.watch(key)
+			p.importCards(keeping, cardRows(key, 1))
+			p.want("changes by a new row", sums(), []int{1})
+			p.importCards(keeping, cardRows(key, 2))
+			p.want("changes of a key that is kept", sums(), []int{})
+			p.importCards(overwriting, cardRows(key, 3))
+			p.want("changes by an overwrite", sums(), []int{3})
+		},
+		"erase": func(p *pair, key string) {
+			p.write(key, edit{Add: 1, Mail: "a"}, once)
+			sums := p.watch(key)
+			p.erase(key)
+			p.want("changes by the erasure", sums(), []int{-1})
+			p.write(key, edit{Add: 2})
+			p.want("changes afterwards", sums(), []int{2})
+		},
 	})
 }
 
@@ -168,6 +195,36 @@ func TestLogPairs(t *testing.T) {
 			p.startJob("run", key, edit{Note: "a"}, edit{Note: "b"})
 			p.finishJob("run")
 			p.wantNotes(key, "a", "b")
+		},
+	})
+}
+
+func TestImportPairs(t *testing.T) {
+	eachPair(t, map[string]func(*pair, string){
+		"restore": func(p *pair, key string) {
+			rows := cardRows(key, 1, "a", "b")
+			p.importCards(keeping, rows[:2])
+			unfinished := p.backup("card", key, 0)
+			p.importCards(overwriting, cardRows(key, 2, "c"))
+			p.restore("card", key, unfinished)
+			p.wantSum(key, 1)
+			_, err := p.edit.Ask(p.ctx, p, key, edit{Note: "early"})
+			p.wantError("an append to the restored log", err, rpc.ErrUnavailable)
+			p.importCards(keeping, rows)
+			p.write(key, edit{Note: "d"})
+			p.wantNotes(key, "a", "b", "d")
+		},
+		"erase": func(p *pair, key string) {
+			p.importCards(keeping, cardRows(key, 1, "a"))
+			p.want("the feed has the state and the entry", p.changes(key), []int{1, 1})
+			messages := p.Any().Admin().Messages()
+			must(0, messages.Pause(p.ctx)) // so the erasure is pending during the import
+			p.operate("erasures/card/"+key, "")
+			p.importCards(keeping, cardRows(key, 2, "b"))
+			must(0, messages.Resume(p.ctx))
+			p.awaitErasure(key)
+			p.wantNotes(key, "b")
+			p.want("the feed", p.changes(key), []int{-1, -1, -1, 2, 2})
 		},
 	})
 }
