@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -88,12 +89,12 @@ func (c *cli) root() *cobra.Command {
 	root := &cobra.Command{
 		Use: c.name, Short: "Run and change a cluster of keyed, replicated, stateful actors",
 		SilenceErrors: true, SilenceUsage: true, CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
 			hasTokenFlag := cmd.Flags().Changed("token")
 			if err := c.fromEnv(cmd); err != nil {
 				return err
 			}
-			if err := checkFlags(cmd); err != nil {
+			if err := cmp.Or(checkFlags(cmd), checkArguments(cmd, args)); err != nil {
 				return err
 			}
 			if hasTokenFlag {

@@ -36,6 +36,9 @@ func kvExportCmd(c *cli) *cobra.Command {
 	cmd := newCommand("export", cobra.NoArgs, "Write all keys and values, one JSON object for each line")
 	x := c.addExportFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if hasCSVName(x.file) {
+			c.say("%s gets JSON Lines; for CSV, run: cluster actors export kv --csv", x.file)
+		}
 		return x.run(cmd, kinds.KV, func(_ context.Context, _ *api.Client, to io.Writer) (rows.Writer, error) {
 			return rows.ToExport(to), nil
 		})

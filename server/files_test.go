@@ -39,12 +39,27 @@ func TestInputAsPeopleTypeIt(t *testing.T) {
 			{"", "tls ca --dir=~/certs", exitUsage, "has not expanded"},
 			{"", "token - read", exitUsage, "name a file"},
 			{"", "kv export --prefix=", exitOK, "2 keys"},
+			{"", "kv export --output values.csv", exitOK, "values.csv gets JSON Lines"},
+			{`{"key":"c","schema":0,"state":{"sum":1}}`, "actors import counter -", exitOK, "1 row"},
+			{`{"key":"c","schema":1,"state":{"sum":1}}`, "actors import counter -", exitUsage, "the schema 0"},
 		} {
 			if code, out, msgs := s.pipe(x.stdin, x.line); code != x.code || !strings.Contains(out+msgs, x.says) {
 				t.Errorf("%s: got code %d, want %d and %q:\n%s%s", x.line, code, x.code, x.says, out, msgs)
 			}
 		}
 	})
+}
+
+func TestEmptyTypeOrPathIsNamed(t *testing.T) {
+	for want, args := range map[string][]string{
+		"TYPE is empty":             {"snapshot", "restore", "backups", ""},
+		"FILE is empty":             {"actors", "import", "counter", ""},
+		"FILE|DESTINATION is empty": {"snapshot", "verify", ""},
+	} {
+		if code, out := ask(t, args...); code != exitUsage || !strings.Contains(out, want) {
+			t.Errorf("%q: got code %d and %s, want %d and %q", args, code, out, exitUsage, want)
+		}
+	}
 }
 
 func TestSnapshotThroughPipes(t *testing.T) {

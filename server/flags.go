@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -78,6 +79,20 @@ func checkFlags(cmd *cobra.Command) (err error) {
 		}
 	})
 	return err
+}
+
+// typeOrPath matches the placeholders in a usage line that stand for a type or a path.
+var typeOrPath = regexp.MustCompile(`\b(TYPE|FILE|DESTINATION)\b`)
+
+// checkArguments refuses an empty type or path. The error that it would cause later names another cause.
+func checkArguments(cmd *cobra.Command, args []string) error {
+	_, placeholders, _ := strings.Cut(cmd.Use, " ")
+	for i, placeholder := range strings.Fields(placeholders) {
+		if i < len(args) && args[i] == "" && typeOrPath.MatchString(placeholder) {
+			return usage("%s is empty; give it a value", strings.Trim(placeholder, "[]"))
+		}
+	}
+	return nil
 }
 
 // acceptDays lets the durations of cmd and its subcommands have days, as those of the configuration do.

@@ -177,7 +177,8 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 			"start the members with a program that has these types, or restore one type: cluster snapshot restore FILE TYPE",
 			"nothing was restored, because no member has the types %s", strings.Join(unknown, ", "))
 	case !isFound && len(args) > 1:
-		return restored{}, usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
+		return restored{}, fail(exitUsage, "check the name; a key that was deleted is only in earlier snapshots, which --as-of chooses",
+			"%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
 	r := restorer{cli: c, client: cl, options: o, clusterVersion: version, hasMethod: hasMethod, wasPaused: p.Delivery.Paused,
 		done: restored{Kept: []string{}, missing: slices.Sorted(maps.Keys(missing)), flaw: x.flaw()}}

@@ -91,8 +91,9 @@ func (c *catalog) exportBuiltin(typ string, pages map[string][]byte) (p host.Por
 
 // builtinPages is the inverse of exportBuiltin.
 func builtinPages(typ string, row *ImportRow) (map[string][]byte, error) {
-	if row.Schema != nil || row.Token != 0 || row.First != nil || row.Logs != nil || row.Raw != nil {
-		return nil, fmt.Errorf("a row of type %s has only key, expires and state", typ)
+	hasOtherSchema := row.Schema != nil && *row.Schema != 0
+	if hasOtherSchema || row.Token != 0 || row.First != nil || row.Logs != nil || row.Raw != nil {
+		return nil, fmt.Errorf("a row of type %s has only key, expires, state and the schema 0", typ)
 	}
 	method, body, err := builtinWrite(typ, row)
 	if err != nil {
