@@ -477,6 +477,33 @@ func TestLogOfAFullStateIsImported(t *testing.T) {
 	})
 }
 
+// losingAnswer passes requests to a cluster, and loses the answer to the first that stores rows.
+type losingAnswer struct {
+	*scene
+	count atomic.Int32
+}
+
+func (l *losingAnswer) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := l.scene.RoundTrip(r)
+	if err == nil && r.Method == http.MethodPost && l.count.Add(1) == 2 { // the first only checks them
+		return nil, errors.Join(io.ErrUnexpectedEOF, resp.Body.Close())
+	}
+	return resp, err
+}
+
+func TestRetriedImportCountsAllEntries(t *testing.T) {
+	c := newPatrons()
+	withTypes(t, func(t *testing.T, from *scene) {
+		c.appendEntries(from, "room", 10)
+		file, to := from.export("patron"), from.another(c)
+		lossy := &losingAnswer{scene: to}
+		to.beginOver(t.Context(), lossy, "actors import patron "+to.file("f", file))(exitOK, "1 row and 10 entries")
+		if got := lossy.count.Load(); got != 3 {
+			t.Errorf("got %d requests, want a check and two attempts", got)
+		}
+	}, c)
+}
+
 func TestImportWaitsForMembers(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := &scene{t: t}
@@ -552,7 +579,7 @@ func TestImportExportAndErasureOutlastAChange(t *testing.T) {
 			}
 			return placement().Running == nil
 		})
-		expectImport(exitOK, fmt.Sprint(count, " rows"))
+		expectImport(exitOK, fmt.Sprint(count, " rows and ", count, " entries"))
 		s.Kill(0, 1, 2)
 		s.Skip(0)
 		s.until("the erasure is complete", func() bool {
