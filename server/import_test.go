@@ -495,9 +495,11 @@ func TestRetriedImportCountsAllEntries(t *testing.T) {
 	c := newPatrons()
 	withTypes(t, func(t *testing.T, from *scene) {
 		c.appendEntries(from, "room", 10)
+		c.appendEntries(from, "kept", 10)
 		file, to := from.export("patron"), from.another(c)
+		c.appendEntries(to, "kept", 10)
 		lossy := &losingAnswer{scene: to}
-		to.beginOver(t.Context(), lossy, "actors import patron "+to.file("f", file))(exitOK, "1 row and 10 entries")
+		to.beginOver(t.Context(), lossy, "actors import patron "+to.file("f", file))(exitOK, "1 row and 10 entries", "1 key exists")
 		if got := lossy.count.Load(); got != 3 {
 			t.Errorf("got %d requests, want a check and two attempts", got)
 		}

@@ -79,6 +79,8 @@ type convertedRow struct {
 	pages map[string][]byte
 	log   *host.Log
 	batch logs.Batch
+
+	isSkipped bool // its key was kept or has expired; set by writeState
 }
 
 func (h *actorHandlers) importRows(ctx context.Context, r *http.Request, q ImportRequest) (Imported, error) {
@@ -226,7 +228,13 @@ func (x *importer) write(ctx context.Context, rows []ImportRow) error {
 	isSameLog := func(a, b *convertedRow) bool { return a.log != nil && b.log != nil && a.log.Is(b.log) }
 	err := x.writeBatch(ctx, len(keys), func(ctx context.Context, i int) error {
 		for _, run := range splitRuns(keys[i], isSameLog) {
-			if err := waitOutRefusals(ctx, func() error { return x.writeRun(ctx, run) }); err != nil {
+			err := waitOutRefusals(ctx, func() error {
+				if run[0].log == nil {
+					return x.writeState(ctx, &run[0])
+				}
+				return x.writeEntries(ctx, run, &keys[i][0])
+			})
+			if err != nil {
 				return err
 			}
 		}
@@ -263,22 +271,29 @@ func waitOutRefusals(ctx context.Context, f func() error) error {
 	}
 }
 
-// writeRun stores one state, or entries of one log.
-func (x *importer) writeRun(ctx context.Context, run []convertedRow) error {
-	row := &run[0]
-	switch {
-	case row.log != nil:
-		batches := mapSlice(run, func(r convertedRow) logs.Batch { return r.batch })
-		appended, err := row.log.Import(ctx, calls.Of(x.node), row.key.Name, batches)
-		x.count(&x.result.Entries, appended)
-		return err
-	case x.isExpired(row):
+func (x *importer) writeState(ctx context.Context, row *convertedRow) error {
+	if x.isExpired(row) {
+		row.isSkipped = true
 		x.count(&x.result.Expired, 1)
 		return nil
 	}
 	answer, err := calls.Of(x.node).Do(ctx, x.callFor(row))
 	if err == nil && host.IsKept(answer.Body) {
+		row.isSkipped = true
 		x.count(&x.result.Kept, 1)
+	}
+	return err
+}
+
+// writeEntries stores entries of one log. first is the first row of their key in the batch.
+func (x *importer) writeEntries(ctx context.Context, run []convertedRow, first *convertedRow) error {
+	batches := mapSlice(run, func(r convertedRow) logs.Batch { return r.batch })
+	appended, err := run[0].log.Import(ctx, calls.Of(x.node), first.key.Name, batches)
+	switch {
+	case !x.call.IsRepeat || first.isSkipped:
+		x.count(&x.result.Entries, appended)
+	case err == nil: // an earlier attempt may have appended some, and its count was lost with its answer
+		x.count(&x.result.Entries, len(run))
 	}
 	return err
 }

@@ -97,12 +97,9 @@ func (im Importer) Store(ctx context.Context, spool *Spool, progress func(n int)
 type batcher func(context.Context, iter.Seq2[Row, error], func(Row) int, func(context.Context, []Row) error) error
 
 func (im Importer) store(ctx context.Context, b batcher, list iter.Seq2[Row, error], progress func(n int)) (t Totals, _ error) {
-	sentEntries := 0
 	err := im.send(ctx, b, list, api.ImportOptions{Keep: im.Keep}, progress, func(batch []Row, out api.Imported) {
 		for _, row := range batch {
-			if row.Key == "" {
-				sentEntries++
-			} else {
+			if row.Key != "" {
 				t.Imported++
 			}
 		}
@@ -111,10 +108,6 @@ func (im Importer) store(ctx context.Context, b batcher, list iter.Seq2[Row, err
 		t.Kept += out.Kept
 		t.Expired += out.Expired
 	})
-	// A retry does not count the entries that an earlier attempt has appended. Only a skipped key refuses any.
-	if t.Kept+t.Expired == 0 {
-		t.Entries = sentEntries
-	}
 	return t, err
 }
 
