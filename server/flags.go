@@ -84,7 +84,7 @@ func checkFlags(cmd *cobra.Command) (err error) {
 // typeOrPath matches the placeholders in a usage line that stand for a type or a path.
 var typeOrPath = regexp.MustCompile(`\b(TYPE|FILE|DESTINATION)\b`)
 
-// checkArguments refuses an empty type or path. The error that it would cause later names another cause.
+// checkArguments refuses an empty type or path, as checkFlags does an empty flag.
 func checkArguments(cmd *cobra.Command, args []string) error {
 	_, placeholders, _ := strings.Cut(cmd.Use, " ")
 	for i, placeholder := range strings.Fields(placeholders) {
