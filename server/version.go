@@ -18,7 +18,7 @@ import (
 )
 
 // Version is the version of Chainmail. An application reports its own with [Program.Version].
-const Version = "0.6.1"
+const Version = "0.7.0"
 
 // linkedCommit is the commit that make build and make dist pass to the linker.
 var linkedCommit string

@@ -83,3 +83,15 @@ const LastingPlans = 4
 // PackedSums is the cluster version from which a snapshot sends sums and fingerprints as bytes, and asks for the
 // sums of many buckets at once. An older member would refuse such a request for a page.
 const PackedSums = 4
+
+// InheritedTokens is the cluster version from which a new member may take the tokens of the one that it
+// replaces. An older member would compute another ring.
+const InheritedTokens = 5
+
+// TokenParts is the cluster version from which members copy and compare a part of the copies at one token.
+// An older member would not understand these requests.
+const TokenParts = 5
+
+// PartialBuckets is the cluster version from which an incremental snapshot may contain only the changed keys
+// of a large bucket. An older binary could not restore it.
+const PartialBuckets = 5

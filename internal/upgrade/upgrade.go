@@ -17,6 +17,7 @@ var Features = []string{
 		"compensations that wait for all attempts, and restores from store format 7",
 	3: "logs in the states of actors, and watches that get only the pages that have changed",
 	4: "restores that pause only their types, imports of any type, erasure, and smaller incremental snapshots",
+	5: "replacements that inherit tokens, and moves, repairs and backups that skip the unchanged outcomes of a key",
 }
 
 // oldest is the lowest cluster version that this binary supports. It never rises, because what a
