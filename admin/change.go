@@ -125,6 +125,8 @@ type ChangeProgress struct {
 	Waiting  []Wait          `json:"waiting,omitempty"` // what the change is waiting for, for how long, and the remedy
 	Filling  []MemberStatus  `json:"filling,omitempty"` // members that are fetching copies
 	Errors   []ProgressError `json:"errors,omitempty"`  // the last error of each member that the change needs, newest first
+	// Inherits is ChangePlan.Inherits for the remaining steps.
+	Inherits map[string]string `json:"inherits,omitempty"`
 }
 
 // String returns the progress in one line. Steps look as an operator types them, such as +a or -b.

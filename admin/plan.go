@@ -19,6 +19,9 @@ type ChangePlan struct {
 	Raft          []string           `json:"raft,omitempty"`      // changes to Raft's servers, in words
 	Checks        []PlanCheck        `json:"checks"`
 	Estimate      *PlanEstimate      `json:"estimate,omitempty"` // nil if no member has reported what it holds
+	// Inherits has, for each new member that inherits the tokens of a leaving one, the ID of that one.
+	// The two swap in one step, in which only the new member receives copies.
+	Inherits map[string]string `json:"inherits,omitempty"`
 }
 
 // OK reports whether the change may proceed: each check has passed, or its warning is accepted.
@@ -54,7 +57,7 @@ type PlannedTransfer struct {
 // PlannedStep describes one step of a planned change, and the data that would move in it.
 type PlannedStep struct {
 	// Step is +id if a member joins, -id if it leaves, and TYPE=N for a new replica count. Members that
-	// are down may leave together, as in "-a -b".
+	// are down may leave together, as in "-a -b". In the swap "+a -b", a inherits the tokens of b.
 	Step   string         `json:"step"`
 	Ranges int            `json:"ranges"` // number of ranges whose replica set changes
 	Moves  []PlannedMoves `json:"moves"`

@@ -92,7 +92,7 @@ func preview(p *membership.Placement, cmd membership.ChangeCommand) (previewed, 
 // first the ring steps to the target, then the changes of replica counts.
 func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 	shifts []membership.Shift) (admin.ChangePlan, error) {
-	out := admin.ChangePlan{Version: p.Version, Steps: []admin.PlannedStep{}}
+	out := admin.ChangePlan{Version: p.Version, Steps: []admin.PlannedStep{}, Inherits: membership.Inheritances(steps)}
 	for _, m := range target {
 		out.Target = append(out.Target, m.ID)
 	}
@@ -145,8 +145,10 @@ func planChain(p *membership.Placement, steps []ring.Step, shifts []membership.S
 	}
 	counts := p.Replicas
 	chain := []plannedLayout{{ring: now, counts: counts}}
-	joint := p.JointSteps(steps)
+	before := *p // the placement before each step
 	for len(steps) > 0 {
+		before.Base = steps[0].Base
+		joint := before.JointSteps(steps)
 		now, err = ring.New(p.Ring, steps[joint-1].Next)
 		if err != nil {
 			return nil, err
@@ -154,7 +156,6 @@ func planChain(p *membership.Placement, steps []ring.Step, shifts []membership.S
 		name := strings.Trim(fmt.Sprint(steps[:joint]), "[]")
 		chain = append(chain, plannedLayout{step: name, ring: now, counts: counts})
 		steps = steps[joint:]
-		joint = 1 // only members that are down leave together, and they come first
 	}
 	for _, s := range shifts {
 		counts = maps.Clone(counts)

@@ -6,51 +6,64 @@ import (
 	"slices"
 )
 
-// Kind is what a step does to its member: Join or Leave.
+// Kind is what a step does to its member: Join, Leave or Swap.
 type Kind uint8
 
 const (
 	Join  Kind = iota + 1 // the member is added to the ring
 	Leave                 // the member is taken off the ring
+	Swap                  // the member is added, and the one whose tokens it inherits is taken off
 )
 
-// String returns "join" or "leave".
+// String returns "join", "leave" or "swap".
 func (k Kind) String() string {
-	if k == Join {
+	switch k {
+	case Join:
 		return "join"
+	case Swap:
+		return "swap"
 	}
 	return "leave"
 }
 
 // Step is one transition of a chain. Base and Next are the member sets before and after it, sorted
-// by id. They differ only by Member.
+// by id. They differ only by Member and Leaver.
 type Step struct {
 	Kind       Kind
 	Member     Member
 	Base, Next []Member
+	Leaver     string // in a Swap, the id of the member that leaves
 }
 
-// String returns +id for a member that joins and -id for one that leaves.
+// String returns +id for a member that joins, -id for one that leaves, and both for a swap.
 func (s Step) String() string {
-	if s.Kind == Join {
+	switch s.Kind {
+	case Join:
 		return "+" + s.Member.ID
+	case Swap:
+		return "+" + s.Member.ID + " -" + s.Leaver
 	}
 	return "-" + s.Member.ID
 }
 
-// Chain returns the steps that lead from the previous member set to the target. First the
-// departing members that are down leave, then the new members join, then the other departing
-// members leave. Each group is sorted by id. down reports whether a member is down, and may be
-// nil.
+// Chain returns the steps that lead from the previous member set to the target. A new member that
+// [Member.Succeeds] a departing one is its heir, and the two swap in one step. down reports whether
+// a member is down, and may be nil. The steps come in these groups, each sorted by id:
+//
+//  1. Departing members that are down swap with their heirs, if those are up.
+//  2. The other departing members that are down leave.
+//  3. New members without a departing member to succeed join.
+//  4. The remaining departing members swap with their heirs.
+//  5. Those without an heir leave.
 //
 // A member that is down cannot contribute to a quorum, so removing it first loses nothing. Keys
-// that had lost their quorum because of it regain one before anything else moves. Live members
-// leave only after the joins, so the number of live members never drops below the smaller of its
-// values at the start and at the end. If all previous members are down and departing, the joins
-// come first, because a ring must not become empty.
+// that had lost their quorum because of it regain one before anything else moves. Its swap comes
+// before the others leave, because it would gain their ranges. Live members leave only after the
+// joins, so the number of live members never drops below the smaller of its values at the start
+// and at the end. The second group comes last if it would leave the ring empty.
 //
 // Chain returns an error if the target is empty, if an id is listed twice, or if a member of both
-// sets has a different weight or zone.
+// sets has a different weight, zone or seed. It also does if two members of a set have one seed.
 func Chain(previous, target []Member, down func(id string) bool) ([]Step, error) {
 	prev, err := byID(previous)
 	if err != nil {
@@ -62,6 +75,9 @@ func Chain(previous, target []Member, down func(id string) bool) ([]Step, error)
 	}
 	if len(target) == 0 {
 		return nil, fmt.Errorf("ring: the target set is empty; at least one member must stay")
+	}
+	if down == nil {
+		down = func(string) bool { return false }
 	}
 	var joins, dead, live []Member
 	for _, m := range next {
@@ -79,46 +95,72 @@ func Chain(previous, target []Member, down func(id string) bool) ([]Step, error)
 		if _, ok := find(next, m.ID); ok {
 			continue
 		}
-		if down != nil && down(m.ID) {
+		if down(m.ID) {
 			dead = append(dead, m)
 		} else {
 			live = append(live, m)
 		}
 	}
-	var steps []Step
-	now := prev
-	add := func(k Kind, m Member) {
-		s := Step{Kind: k, Member: m, Base: now}
-		i, _ := find(now, m.ID)
-		if k == Join {
-			s.Next = slices.Insert(slices.Clone(now), i, m)
-		} else {
-			s.Next = slices.Delete(slices.Clone(now), i, i+1)
-		}
-		now = s.Next
-		steps = append(steps, s)
-	}
+	c := chain{now: prev, joins: joins}
+	dead = c.swap(dead, down)
 	late := live
-	if len(dead) == len(prev) {
+	if len(dead) == len(c.now) {
 		// The ring would be empty if they all left before the joins.
 		dead, late = nil, dead
 	}
 	for _, m := range dead {
-		add(Leave, m)
+		c.add(Step{Kind: Leave, Member: m})
 	}
-	for _, m := range joins {
-		add(Join, m)
+	for _, m := range c.joins {
+		if !slices.ContainsFunc(late, m.Succeeds) {
+			c.add(Step{Kind: Join, Member: m})
+		}
 	}
-	for _, m := range late {
-		add(Leave, m)
+	// A live member waits even for an heir that is down, as it would for any join.
+	for _, m := range c.swap(late, func(string) bool { return false }) {
+		c.add(Step{Kind: Leave, Member: m})
 	}
-	return steps, nil
+	return c.steps, nil
+}
+
+// chain collects the steps of Chain.
+type chain struct {
+	steps []Step
+	now   []Member // after the last step
+	joins []Member // the new members that have not swapped
+}
+
+// add appends a step, and sets its Base and Next.
+func (c *chain) add(s Step) {
+	s.Base = c.now
+	s.Next = slices.DeleteFunc(slices.Clone(c.now), func(m Member) bool { return m.ID == s.Member.ID || m.ID == s.Leaver })
+	if s.Kind != Leave {
+		i, _ := find(s.Next, s.Member.ID)
+		s.Next = slices.Insert(s.Next, i, s.Member)
+	}
+	c.now = s.Next
+	c.steps = append(c.steps, s)
+}
+
+// swap adds a Swap for each of the leavers that has an heir, unless that is to be skipped. It
+// returns the other leavers.
+func (c *chain) swap(leavers []Member, skip func(heir string) bool) (rest []Member) {
+	for _, old := range leavers {
+		i := slices.IndexFunc(c.joins, old.Succeeds)
+		if i < 0 || skip(c.joins[i].ID) {
+			rest = append(rest, old)
+			continue
+		}
+		c.add(Step{Kind: Swap, Member: c.joins[i], Leaver: old.ID})
+		c.joins = slices.Delete(c.joins, i, i+1)
+	}
+	return rest
 }
 
 // Peaks returns the member sets along a chain on which the given member holds the most ranges.
 // Every range that it holds after any step, it also holds on one of these sets or before the first
 // step. That is so because a member gains ranges only when it joins or another one leaves, and
-// loses ranges only in the other steps.
+// loses ranges only in the other steps. A swap of two other members does neither.
 func Peaks(steps []Step, id string) (out [][]Member) {
 	gains := func(s Step) bool {
 		_, isMember := find(s.Next, id)
@@ -139,6 +181,13 @@ func byID(ms []Member) ([]Member, error) {
 		if out[i].ID == out[i-1].ID {
 			return nil, fmt.Errorf("ring: member %s is listed twice; list each member once", out[i].ID)
 		}
+	}
+	bySeed := make(map[string]string, len(out))
+	for _, m := range out {
+		if twin, isTaken := bySeed[m.Seed()]; isTaken {
+			return nil, fmt.Errorf("ring: members %s and %s have the same tokens; give one of them another seed", twin, m.ID)
+		}
+		bySeed[m.Seed()] = m.ID
 	}
 	return out, nil
 }

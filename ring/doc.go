@@ -9,7 +9,8 @@
 //
 // Adding or removing one member takes at most one member out of any key's replica set and brings
 // at most one in. The members that stay keep their order. [Ring.Replicas] states the replica rule
-// and why this holds.
+// and why this holds. It also holds for a [Swap], in which a new member inherits the tokens of one
+// that leaves.
 //
 // Begin with ring.go, and then read chain.go:
 //

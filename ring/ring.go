@@ -14,6 +14,17 @@ type Member struct {
 	ID     string `json:"id"`
 	Zone   string `json:"zone,omitempty"`
 	Weight int    `json:"weight"` // at least 1; the member has Params.VNodes times Weight virtual nodes
+	// TokenSeed is the name from which the member's tokens are computed, or "" for its ID. A member
+	// inherits the tokens of another one by taking its seed.
+	TokenSeed string `json:"token_seed,omitempty" since:"5"`
+}
+
+// Seed returns the name from which the member's tokens are computed.
+func (m Member) Seed() string { return cmp.Or(m.TokenSeed, m.ID) }
+
+// Succeeds reports whether m would have exactly the place of old in every replica set.
+func (m Member) Succeeds(old Member) bool {
+	return m.Seed() == old.Seed() && m.Zone == old.Zone && m.Weight == old.Weight
 }
 
 // Params holds the parameters for building a ring. All members of a cluster use the same Params.
@@ -88,8 +99,8 @@ func (r *Ring) numberZones() {
 	r.nzones = len(num)
 }
 
-// vnodes returns the tokens of all members, one member after the other, and the index of each
-// token's member.
+// vnodes returns the tokens of all members, in the order of their seeds, and the index of each
+// token's member. With that order, an heir also inherits the outcome of a tie between tokens.
 func (r *Ring) vnodes() (tokens []Token, owner []uint32) {
 	n := 0
 	for _, m := range r.members {
@@ -97,9 +108,11 @@ func (r *Ring) vnodes() (tokens []Token, owner []uint32) {
 	}
 	tokens = make([]Token, 0, n)
 	owner = make([]uint32, 0, n)
-	for i, m := range r.members {
+	bySeed := func(a, b Member) int { return cmp.Compare(a.Seed(), b.Seed()) }
+	for _, m := range slices.SortedStableFunc(slices.Values(r.members), bySeed) {
+		i, _ := find(r.members, m.ID)
 		for k := range r.params.VNodes * m.Weight {
-			tokens = append(tokens, vnodeToken(m.ID, k))
+			tokens = append(tokens, vnodeToken(m.Seed(), k))
 			owner = append(owner, uint32(i))
 		}
 	}
@@ -112,7 +125,7 @@ func (r *Ring) vnodes() (tokens []Token, owner []uint32) {
 //
 // The buckets also speed up sorting: a counting sort by bucket puts each token close to its final
 // position, and an insertion sort finishes the job. Both passes are stable, and the input is
-// ordered by member id, so of two equal tokens the one with the smaller id comes first.
+// ordered by seed, so of two equal tokens the one with the smaller seed comes first.
 func (r *Ring) arrange(tokens []Token, owner []uint32) {
 	bits := uint(1)
 	// The limit keeps the index at 4 MiB. A larger ring has more tokens in each bucket.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -21,7 +22,8 @@ const planColumns = `The first table shows what each member receives in each ste
 ranges whose replicas change; they differ in size. SHARE is the part of all keys
 of which the member TO gets a copy. The second table shows the part of all keys
 that each member OWNS now and THEN, after the change. SENDS, RECEIVES and the
-total are sums of the first table. Numbers with ~ are estimates.`
+total are sums of the first table. Numbers with ~ are estimates. A step such as
+"+n10 -n3" is a swap: n10 inherits the tokens of n3, and only n10 receives copies.`
 
 func changePlanCmd(c *cli) *cobra.Command {
 	var f changeFlags
@@ -173,6 +175,7 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 			estimated(p, config.FormatSize(x.SendsBytes)), estimated(p, config.FormatSize(x.ReceivesBytes)))
 	}
 	fmt.Fprintln(w)
+	inheritanceRows(w, p.Inherits)
 	listRows(w, "raft", p.Raft)
 	var passed []string
 	for _, x := range p.Checks {
@@ -190,6 +193,15 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 		}
 	}
 	fmt.Fprintf(w, "checks ok\t%s\n", dash(plural.List(passed, ", ")))
+}
+
+// inheritanceRows prints which member inherits the tokens of which; see admin.ChangePlan.Inherits.
+func inheritanceRows(w io.Writer, leavers map[string]string) {
+	var rows []string
+	for _, heir := range slices.Sorted(maps.Keys(leavers)) {
+		rows = append(rows, heir+" inherits the tokens of "+leavers[heir])
+	}
+	listRows(w, "swap", rows)
 }
 
 // summarize keeps the table of a change's plan short. It returns the data transfers of one step,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
 
@@ -89,7 +90,7 @@ func Preview(p *Placement, c ChangeCommand) ([]ring.Member, []ring.Step, Result)
 	if r.Code != CodeOK {
 		return nil, nil, r
 	}
-	steps, err := ring.Chain(p.Base, target, p.isDown)
+	steps, err := p.chainBetween(p.Base, target)
 	if err != nil {
 		return nil, nil, invalid("%v", err)
 	}
@@ -137,6 +138,11 @@ func (p *draft) start(steps []ring.Step) {
 	p.Shift = nil
 	p.keepDownMembers()
 	shifts := p.Shifts()
+	if p.Running != nil && p.Cluster() >= upgrade.InheritedTokens {
+		// The swap of a dead member becomes two steps while its heir is down.
+		ch := p.editRunning()
+		ch.Steps = ch.StepDone + len(steps) + len(shifts)
+	}
 	isCountNext := len(steps) == 0 && len(shifts) > 0 && shifts[0].Count != nil
 	if isCountNext {
 		// The only copy of a key cannot be replicated while its member is down. End the change, so
@@ -266,14 +272,14 @@ func Steps(p *Placement) []ring.Step {
 	if p.Stage == StageStable {
 		return nil
 	}
-	steps, err := ring.Chain(p.Base, p.Target, p.isDown)
+	steps, err := p.chainBetween(p.Base, p.Target)
 	if err != nil {
 		return nil
 	}
 	// The active step stays first, even if members were marked down or up since it began.
 	if len(steps) > 0 && !slices.Equal(steps[0].Next, p.Next) {
 		active, _ := ring.Chain(p.Base, p.Next, nil) // several if members leave together; see JointSteps
-		if rest, err := ring.Chain(p.Next, p.Target, p.isDown); err == nil {
+		if rest, err := p.chainBetween(p.Next, p.Target); err == nil {
 			return append(active, rest...)
 		}
 	}
@@ -315,9 +321,18 @@ func (p *draft) advance(c Advance) Result {
 	return Result{ID: id}
 }
 
+// chainBetween returns the steps between two member sets. A new member with a full disk counts as
+// down, so that a dead member does not stay on the ring to swap with it.
+func (p *Placement) chainBetween(from, to []ring.Member) ([]ring.Step, error) {
+	return ring.Chain(from, to, func(id string) bool {
+		m, _ := p.Member(id)
+		return m.Down || m.DiskFull && !In(from, id)
+	})
+}
+
 // chain returns the steps from Base to Target.
 func (p *draft) chain() []ring.Step {
-	steps, err := ring.Chain(p.Base, p.Target, p.isDown)
+	steps, err := p.chainBetween(p.Base, p.Target)
 	if err != nil { // cannot happen: both ends were checked when the change began
 		panic("membership: no chain from a ring of the change to its target: " + err.Error())
 	}

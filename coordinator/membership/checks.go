@@ -246,7 +246,7 @@ func (x *proposal) awaitedWhileDown() (ids []string) {
 	p := *x.p
 	p.Shift = nil
 	isUp := func(id string) bool { return !p.isDown(id) }
-	steps, _ := ring.Chain(p.Base, x.target, p.isDown) // Preview has checked the members
+	steps, _ := p.chainBetween(p.Base, x.target) // Preview has checked the members
 	for len(steps) > 0 {
 		p.Next = p.nextRing(steps)
 		for _, w := range p.awaited(0, isUp, isUp) {

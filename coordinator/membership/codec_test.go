@@ -76,7 +76,7 @@ func samples() map[string]membership.Command {
 
 // samplePlacement has every field set.
 func samplePlacement() *membership.Placement {
-	set := []ring.Member{{ID: "a", Zone: "z", Weight: 2}, {ID: "b", Weight: 1}}
+	set := []ring.Member{{ID: "a", Zone: "z", Weight: 2, TokenSeed: "c"}, {ID: "b", Weight: 1}}
 	ch := membership.Change{ID: "c-7", Key: "k", Add: []string{"b"}, Remove: []string{"c"}, Members: []string{"a", "b"},
 		Replicas: []membership.Count{{Type: "b", Replicas: 2}}, By: "ops", Why: "more room",
 		Outcome: membership.Aborted, Because: "d died", Paused: true, Started: 3, Ended: 4,
@@ -88,7 +88,7 @@ func samplePlacement() *membership.Placement {
 			Cause: membership.CauseRequested, Nonce: 8, Durable: true, StoreMissing: true, DiskFull: true, Drained: true,
 			Marked: 6, NonVoter: true, Types: 7, Program: "1.4", Supports: admin.Versions{Oldest: 1, Newest: 1}}},
 		Former: []membership.Count{{Type: "b", Replicas: 4}}, Counts: []membership.Count{{Type: "b", Replicas: 2}},
-		Kept:   []membership.Kept{{Member: "a", Ring: []ring.Member{{ID: "a", Zone: "z", Weight: 2}}}},
+		Kept:   []membership.Kept{{Member: "a", Ring: set[:1]}},
 		Shift:  &membership.Shift{Release: "a", Count: &membership.Count{Type: "b", Replicas: 2}},
 		Single: true,
 		Departed: []membership.Departure{{Member: "c", Incarnation: 9, Start: 3, Nonce: 4, Cause: membership.CauseDown,

@@ -4,7 +4,7 @@
 //
 // An operator changes the member set with one command. Package ring computes the chain of rings
 // from Previous to Target, adding or removing one member per step; only members that are down may
-// leave together. Each step goes through the
+// leave together, and an heir swaps with its leaver (see inherit.go). Each step goes through the
 // stages copy and switch. An Advance command ends a stage. It names the version and the stage that
 // it was proposed for, and is rejected if they have changed. Apply itself checks that all required
 // reports have arrived, so a premature Advance is harmless.

@@ -48,6 +48,7 @@ func cacheKey(p ring.Params, members []ring.Member) string {
 	b := binary.AppendVarint([]byte{p.Hash}, int64(p.VNodes))
 	for _, m := range members {
 		b = binary.AppendVarint(binenc.Append(binenc.Append(b, m.ID), m.Zone), int64(m.Weight))
+		b = binenc.Append(b, m.TokenSeed)
 	}
 	return string(b)
 }

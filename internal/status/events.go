@@ -10,6 +10,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
+	"chainmail/ring"
 )
 
 // maxEvents is the number of cluster events, such as a member going down, that a member keeps for
@@ -132,6 +133,12 @@ func differences(old, p *membership.Placement) (out []string) {
 	out = append(out, restoresOnlyIn(&old.Delivery, &p.Delivery, "the pause for a restore of %s has ended")...)
 	out = append(out, restoresOnlyIn(&p.Delivery, &old.Delivery, "delivery is paused for a restore of %s")...)
 	out = append(out, changes(old.Changes(), p.Changes())...)
+	inherited := membership.Inheritances(membership.Steps(old))
+	for _, s := range membership.Steps(p) {
+		if s.Kind == ring.Swap && inherited[s.Member.ID] != s.Leaver {
+			add("member %s inherits the tokens of %s", s.Member.ID, s.Leaver)
+		}
+	}
 	sameStep := p.Running != nil && old.Running != nil && p.Running.ID == old.Running.ID && p.Running.StepDone == old.Running.StepDone
 	if sameStep && old.Stage == membership.StageSwitch && p.Stage == membership.StageCopy {
 		add("change %s copies again: a member that it needs is down, has lost its copies, or has a full disk", p.Running.ID)

@@ -41,7 +41,9 @@ func (r *Reporter) progress(ctx context.Context, id string, members []admin.Memb
 		}
 		return out, nil
 	}
-	for _, s := range membership.Steps(p) {
+	steps := membership.Steps(p)
+	out.Inherits = membership.Inheritances(steps)
+	for _, s := range steps {
 		out.Chain = append(out.Chain, s.String())
 	}
 	for _, s := range p.Shifts() {

@@ -10,6 +10,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/ring"
 )
 
 // checks verifies the invariants of a run, event by event.
@@ -555,21 +556,11 @@ func pageBytes(ps []protocol.Page) (n int) {
 // placed checks that placement p is a valid successor of old, and that acknowledged writes and
 // promises are still safe under it.
 func (c *checks) placed(old, p *membership.Placement) {
-	diff, down := 0, 0 // down counts those that leave and were down when the step began
-	for _, m := range p.Base {
-		if !membership.In(p.Next, m.ID) {
-			diff++
-			if x, _ := p.Member(m.ID); x.Down || p.StepBegan == old.StepBegan {
-				down++
-			}
-		}
+	if p.StepBegan != old.StepBegan || !slices.Equal(p.Base, old.Base) || !slices.Equal(p.Next, old.Next) {
+		c.stepBegun(p)
 	}
-	for _, m := range p.Next {
-		if !membership.In(p.Base, m.ID) {
-			diff++
-		}
-	}
-	badStep := diff > max(1, down) || (diff == 0 && p.Shift == nil) != (p.Stage == membership.StageStable) || diff > 0 && p.Shift != nil
+	changesRing := !slices.Equal(p.Base, p.Next)
+	badStep := (!changesRing && p.Shift == nil) != (p.Stage == membership.StageStable) || changesRing && p.Shift != nil
 	if badStep || p.Version < old.Version || p.Revision != old.Revision+1 || int(p.Revision) != len(c.s.log.placements) {
 		c.s.fail("placement %s after %s", p, old)
 	}
@@ -582,6 +573,39 @@ func (c *checks) placed(old, p *membership.Placement) {
 			c.promised(h)
 		}
 	}
+}
+
+// stepBegun checks a step that has just begun: with any replica count, each replica set gains at most
+// one member and loses at most one. Only members that are down may leave together.
+func (c *checks) stepBegun(p *membership.Placement) {
+	joiners, leavers := lacking(p.Next, p.Base), lacking(p.Base, p.Next)
+	isUp := func(id string) bool { m, _ := p.Member(id); return !m.Down }
+	if len(leavers) > 1 && len(joiners) == 0 && !slices.ContainsFunc(leavers, isUp) {
+		return
+	}
+	if len(joiners) > 1 || len(leavers) > 1 {
+		c.s.fail("%v join and %v leave in one step: %s", joiners, leavers, p)
+	}
+	base, next := c.s.log.base.Ring, c.s.log.next.Ring
+	for _, arc := range slices.AppendSeq(slices.Collect(base.Arcs()), next.Arcs()) {
+		for n := 1; n <= ring.MaxReplicas; n++ {
+			from, to := base.Replicas(arc.Hi, n), next.Replicas(arc.Hi, n)
+			stay := len(slices.DeleteFunc(slices.Clone(from), func(id string) bool { return !slices.Contains(to, id) }))
+			if max(len(from), len(to)) > stay+1 {
+				c.s.fail("one step turns the replicas %v into %v: %s", from, to, p)
+			}
+		}
+	}
+}
+
+// lacking returns the IDs of the members of a that b lacks.
+func lacking(a, b []ring.Member) (ids []string) {
+	for _, m := range a {
+		if !membership.In(b, m.ID) {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
 }
 
 // final checks all histories at the end of the run.

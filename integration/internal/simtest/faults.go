@@ -16,7 +16,8 @@ var faultKinds = []string{
 	"double", "echo", "exile", "flip-disk", "flip-page", "gone", "hold", "isolation", "lacking-type", "late-shard",
 	"log-double", "log-late", "log-lost", "log-skip", "loss", "lost", "mark", "outage", "pause", "put-back",
 	"read-error", "recount", "release", "sharp", "stage-clog", "stage-wipe", "slow-spool", "stall", "stalled-call",
-	"stalled-owner", "stalled-refill", "stalled-repeat", "torn", "twin", "unsynced", "wipe",
+	"stalled-owner", "stalled-refill", "stalled-repeat", "swap", "swap-abort-copy", "swap-abort-switch", "swap-dead",
+	"swap-return", "torn", "twin", "unsynced", "wipe",
 }
 
 // fault counts a fault.

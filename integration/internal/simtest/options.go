@@ -161,6 +161,7 @@ type Faults struct {
 	MissingTypes float64       // fraction of starts with a binary that lacks an actor type
 	StalledCalls float64       // fraction of the calls with a request ID whose link or owner stalls
 	Stages       float64       // fraction of the stages of changes that begin with faults; see disturbStage
+	Swaps        float64       // fraction of changes that replace one member; see submitSwap
 	Upgrades     bool          // mix old and new binaries until the upgrade ends; for TestUpgrades
 }
 
@@ -315,7 +316,19 @@ func Draw(seed uint64) Options {
 		o.Cluster.Members = max(o.Cluster.Members, min(o.Cluster.Start+3, 7))
 	}
 	o.Net.Backlog = r.some(0.1, 50*time.Millisecond, time.Second)
+	if r.IntN(10) == 0 && o.Faults.Changes > 0 {
+		o.addSwaps(r)
+	}
 	return o
+}
+
+// addSwaps gives a run many swaps, and members to spare for them. Any other run may have a few
+// among its random changes.
+func (o *Options) addSwaps(r optionRand) {
+	o.Faults.Swaps = 0.5 + 0.5*r.Float64()
+	o.Faults.Changes = r.dur(100*time.Millisecond, 500*time.Millisecond)
+	o.Cluster.Start = max(o.Cluster.Start, o.Cluster.Replicas+1)
+	o.Cluster.Members = max(o.Cluster.Members, min(o.Cluster.Start+2, 7))
 }
 
 // bounds picks random body sizes, and limits that are small enough for such calls to reach them.
@@ -568,6 +581,7 @@ var faultSwitches = []struct {
 	{"sharp", func(o *Options) { o.Faults.Sharp = 0 }},
 	{"stalledcalls", func(o *Options) { o.Faults.StalledCalls = 0 }},
 	{"stages", func(o *Options) { o.Faults.Stages = 0 }},
+	{"swaps", func(o *Options) { o.Faults.Swaps = 0 }},
 	{"conditions", func(o *Options) { o.Load.Conditions = 0 }},
 	{"pauses", func(o *Options) { o.Faults.Pauses = 0 }},
 	{"marks", func(o *Options) { o.Faults.WrongMarks = 0 }},

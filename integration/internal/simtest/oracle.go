@@ -56,6 +56,7 @@ func (l *oracle) apply(c membership.Command) membership.Result {
 		l.rings(&old)
 		l.s.trace.add(l.s.now, "log r%d %s", p.Revision, p.String())
 		l.s.checks.placed(&old, &p)
+		l.countSwaps(&old)
 		if p.Version != old.Version && len(p.Base) > 0 && !l.s.calm && l.s.chance(l.s.o.Log.Leave) {
 			l.s.inject.leaveBehind(l.s.host(p.Base[l.s.rand.IntN(len(p.Base))].ID))
 		}
@@ -74,6 +75,7 @@ func (l *oracle) apply(c membership.Command) membership.Result {
 		}
 		if p.StageBegan != old.StageBegan && len(old.Base) > 0 {
 			l.s.inject.disturbStage(&p)
+			l.disturbSwap()
 		}
 		l.spread(v)
 	}
@@ -332,6 +334,9 @@ func (l *oracle) phase(h *host, p membership.Phase) {
 // submit starts a random change, or aborts, retargets, pauses or resumes the running one.
 func (l *oracle) submit() {
 	r := l.s.rand
+	if l.p.Running == nil && l.s.chance(l.s.o.Faults.Swaps) && l.submitSwap() {
+		return
+	}
 	if l.p.Running != nil {
 		if l.s.o.Faults.Holds && r.IntN(2) == 0 {
 			l.hold()

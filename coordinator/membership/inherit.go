@@ -1,0 +1,90 @@
+package membership
+
+import (
+	"fmt"
+	"slices"
+
+	"chainmail/internal/upgrade"
+	"chainmail/ring"
+)
+
+// assignTokens sets the seeds of a sorted target. Members of Base keep their tokens. A new member
+// inherits those of a leaver with its zone and weight, if that saves copies. Any other gets tokens
+// that no member has.
+//
+// The seeds of a change that is being replaced are only a preference. Its leavers may stay now, and
+// two members of a ring must not share their tokens.
+func (p *Placement) assignTokens(target []ring.Member) {
+	if p.Cluster() < upgrade.InheritedTokens {
+		return
+	}
+	isTaken := map[string]bool{}
+	var dead, live []ring.Member // the leavers that may get an heir
+	for _, m := range p.Base {
+		isTaken[m.Seed()] = true
+		switch i := slices.IndexFunc(target, func(x ring.Member) bool { return x.ID == m.ID }); {
+		case i >= 0:
+			target[i] = m
+		case !p.swapSavesCopies(m):
+		case p.isDown(m.ID):
+			dead = append(dead, m)
+		default:
+			live = append(live, m)
+		}
+	}
+	// The dead come first. They leave before any join, so their keys would otherwise move twice.
+	leavers := slices.Concat(dead, live)
+	var unpaired []*ring.Member
+	for i, m := range target {
+		// An heir of the replaced change stays one, because it may have most of its copies.
+		if k := slices.IndexFunc(leavers, m.Succeeds); k >= 0 {
+			leavers = slices.Delete(leavers, k, k+1)
+		} else if !In(p.Base, m.ID) {
+			unpaired = append(unpaired, &target[i])
+		}
+	}
+	for _, m := range unpaired {
+		seed := m.ID
+		for n := 2; isTaken[seed]; n++ { // it returns, and its heir has its tokens
+			seed = fmt.Sprintf("%s#%d", m.ID, n)
+		}
+		fits := func(old ring.Member) bool { return old.Zone == m.Zone && old.Weight == m.Weight }
+		if k := slices.IndexFunc(leavers, fits); k >= 0 {
+			seed = leavers[k].Seed()
+			leavers = slices.Delete(leavers, k, k+1)
+		}
+		isTaken[seed] = true
+		m.TokenSeed = seed
+		if seed == m.ID {
+			m.TokenSeed = ""
+		}
+	}
+}
+
+// swapSavesCopies reports whether a member of Base is replaced with fewer copies if it has an heir.
+// That is so unless it holds every key. Then the new member needs every key, whatever its tokens,
+// and no other member needs any.
+func (p *Placement) swapSavesCopies(old ring.Member) bool {
+	zones := len(zonesOf(p.Base))
+	isAloneInZone := len(zonesOf(excluding(p.Base, []string{old.ID}))) < zones
+	return slices.ContainsFunc(p.countPairs(), func(w countPair) bool {
+		// One that is down leaves first, so other zones would get its keys in between.
+		holdsAllForZone := isAloneInZone && zones <= w.base && !p.isDown(old.ID)
+		return len(p.Base) > w.base && !holdsAllForZone
+	})
+}
+
+// Inheritances returns the ID of the leaver in each swap among the steps, by the ID of its heir. It
+// returns nil if there is no swap.
+func Inheritances(steps []ring.Step) (leavers map[string]string) {
+	for _, s := range steps {
+		if s.Kind != ring.Swap {
+			continue
+		}
+		if leavers == nil {
+			leavers = map[string]string{}
+		}
+		leavers[s.Member.ID] = s.Leaver
+	}
+	return leavers
+}
