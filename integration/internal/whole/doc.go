@@ -25,6 +25,7 @@
 //	steps.go         draws and runs the steps
 //	lifecycle.go     steps with long outages, and removals by an operator
 //	outages.go       zones, small disks, and operators who act at the same time
+//	swaps.go         replacements whose new member inherits tokens, with aborts and leavers that return
 //	pinned.go        steps whose victims get pinned keys
 //	stores.go        steps with missing, cloned and lost stores
 //	maintenance.go   steps with rollouts, lost stores, and a second cluster at a member's address

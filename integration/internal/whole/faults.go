@@ -41,6 +41,15 @@ const (
 	Rivals         Fault = "operators remove members at the same time, and add them again"
 )
 
+// Faults of a Step in which a new member inherits the tokens of the victim.
+const (
+	Replace        Fault = "replace"
+	ReplaceDead    Fault = "crash, and replace"
+	ReplaceRemoved Fault = "crash, replace while the leader removes it, and start again"
+	ReplaceAborted Fault = "replace, and abort"
+	ReplaceByDead  Fault = "replace, crash the new member, and start it again"
+)
+
 // Faults of a Step that change the program, address or store of members.
 const (
 	CorrectClock  Fault = "restart with a corrected clock"
@@ -63,8 +72,9 @@ var (
 	stallFaults     = []Fault{Cut, Cut, Cut, CutBoth, CutClient, CutAnswers, Pause, Pause}
 	lifecycleFaults = []Fault{LongCrash, LongCrash, LongPartition, LongPartition, Retire, RetireAndCrash, RetireDead,
 		Shutdown, MissingStores, MissingStores, Clone, DistantClone}
-	// outageFaults may be added to a script with lifecycleFaults.
+	// outageFaults and swapFaults may be added to a script with lifecycleFaults.
 	outageFaults      = []Fault{ZoneOutage, Rivals}
+	swapFaults        = []Fault{Replace, ReplaceDead, ReplaceRemoved, ReplaceAborted, ReplaceAborted, ReplaceByDead}
 	maintenanceFaults = []Fault{CorrectClock, SwapAddress, SwapWiped, LoseWALBlocks, DeclareLost, DeclareLost,
 		Canary, RollOut, JoinAndLeave}
 )

@@ -71,6 +71,8 @@ func (w injector) injectLifecycleFault(x Step, ring []int) {
 		w.loseZone(x, ring)
 	case Rivals:
 		w.runRivals(x, victims)
+	case Replace, ReplaceDead, ReplaceRemoved, ReplaceAborted, ReplaceByDead:
+		w.replace(x, victims[0])
 	}
 	time.Sleep(stepPause) // the victims return with the same latency
 }
@@ -156,11 +158,16 @@ func (w injector) retire(victims []int) {
 			m.retiredNode = m.node
 		})
 	}
+	w.submitWanted()
+}
+
+// submitWanted asks for a ring of the members that should be on it.
+func (w injector) submitWanted() admin.Change {
 	var q admin.ChangeRequest
 	for _, i := range w.wanted() {
 		q.Members = append(q.Members, memberID(i))
 	}
-	w.submit(q)
+	return w.submit(q)
 }
 
 // findOrAddStandby returns the number of a member that was retired earlier, or else of a new one.

@@ -117,14 +117,15 @@ func (w *world) hasWrongClock(p *membership.Placement) bool {
 }
 
 // submit repeats an operator's request until the Raft log has it, and never after that.
-func (w injector) submit(q admin.ChangeRequest) {
+func (w injector) submit(q admin.ChangeRequest) (change admin.Change) {
 	q.By = "whole"
 	q.Key = coordinator.NewKey()
 	q.Accept = w.script.accepted()
-	w.operate(fmt.Sprintf("submit %+v", q), func(ctx context.Context, c *coordinator.Coordinator) error {
-		_, err := c.Submit(ctx, q)
+	w.operate(fmt.Sprintf("submit %+v", q), func(ctx context.Context, c *coordinator.Coordinator) (err error) {
+		change, err = c.Submit(ctx, q)
 		return err
 	})
+	return change
 }
 
 // operate repeats an operator's command at any running member, until it succeeds.

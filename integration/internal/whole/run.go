@@ -12,12 +12,13 @@ import (
 	"chainmail/internal/syncx"
 )
 
-// Run carries out a script in a synctest bubble. It returns what was wrong, or "".
-func Run(t testing.TB, s *Script, log hclog.Logger) string {
+// Run carries out a script in a synctest bubble. It returns what was wrong, or "", and how
+// often each of swapOutcomes has occurred.
+func Run(t testing.TB, s *Script, log hclog.Logger) (wrong string, swaps map[string]int) {
 	w := newWorld(t, s, log)
 	defer w.close()
 	w.run()
-	return w.found.String()
+	return w.found.String(), w.swaps
 }
 
 func (w *world) run() {

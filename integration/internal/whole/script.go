@@ -208,6 +208,7 @@ func NewScript(seed uint64) *Script {
 	s.drawOutages(r)
 	s.drawClockJumps()
 	s.drawPinnedKeys()
+	s.drawSwaps()
 	return s
 }
 

@@ -9,7 +9,7 @@ import (
 const coverageSeeds = 5000
 
 var (
-	stepFaults = slices.Concat(lifecycleFaults, outageFaults, maintenanceFaults, []Fault{RollingUpdate})
+	stepFaults = slices.Concat(lifecycleFaults, outageFaults, swapFaults, maintenanceFaults, []Fault{RollingUpdate})
 	allFaults  = slices.Concat(eventFaults, stallFaults, []Fault{Split, Fill, SetReplicas}, stepFaults)
 )
 

@@ -30,6 +30,8 @@ type Step struct {
 	DiskLoss *DiskLoss
 	// PinsAt is when the first victim gets pinned keys, relative to the fault. It is nil if it gets none.
 	PinsAt *time.Duration
+	// Swap is nil unless the step has one of swapFaults.
+	Swap *Swap
 }
 
 // DiskLoss is the loss of a member's disk at some point of a change.
@@ -112,6 +114,9 @@ func (x Step) String() string {
 	if x.PinsAt != nil {
 		s += fmt.Sprintf(", with pinned keys at %s", *x.PinsAt)
 	}
+	if x.Swap != nil {
+		s += fmt.Sprintf(", swap %+v", *x.Swap)
+	}
 	if x.DiskLoss != nil {
 		s += fmt.Sprintf(", with the loss of a disk %+v", *x.DiskLoss)
 	}
@@ -144,6 +149,9 @@ func (f *featureRun) runSteps() bool {
 		run := f.runMaintenance
 		if slices.Contains(lifecycleFaults, x.Kind) || slices.Contains(outageFaults, x.Kind) {
 			run = injector{f.world}.runLifecycle
+		}
+		if x.Swap != nil {
+			run = injector{f.world}.runSwap
 		}
 		if !run(x, ring) {
 			return false

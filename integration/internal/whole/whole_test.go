@@ -43,6 +43,7 @@ const ingestedBytes = 256 << 10
 
 func TestWhole(t *testing.T) {
 	testenv.SkipIfShort(t)
+	ran, swaps := 0, map[string]int{}
 	run := func(seed uint64) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := NewScript(seed)
@@ -51,7 +52,10 @@ func TestWhole(t *testing.T) {
 				s.MustIngest = true
 				s.Type.Body = ingestedBytes
 			}
-			runScript(t, s)
+			ran++
+			for outcome, n := range runScript(t, s) {
+				swaps[outcome] += n
+			}
 		})
 	}
 	if *seeds == 0 {
@@ -63,9 +67,19 @@ func TestWhole(t *testing.T) {
 	for seed := *start; seed < *start+*seeds && (*maximum == 0 || time.Since(began) < *maximum); seed++ {
 		run(seed)
 	}
+	fmt.Printf("whole: seeds=%d swaps=%v\n", ran, swaps)
+	for _, outcome := range swapOutcomes {
+		if swaps[outcome] == 0 && ran >= manySeeds {
+			t.Errorf("no swap had the outcome %q in %d seeds", outcome, ran)
+		}
+	}
 }
 
-func runScript(t *testing.T, s *Script) {
+// manySeeds is a number of seeds in which each of swapOutcomes occurs.
+const manySeeds = 150
+
+// runScript runs a script, and returns how often each of swapOutcomes has occurred.
+func runScript(t *testing.T, s *Script) (swaps map[string]int) {
 	began, name := time.Now(), t.Name()
 	stuck := time.AfterFunc(stuckAfter+*rest/minIdleSpeedup, func() {
 		debug.SetTraceback("all") // the stacks tell a deadlock from an overloaded machine
@@ -78,10 +92,12 @@ func runScript(t *testing.T, s *Script) {
 	}
 	testenv.VirtualTime(t, func(t *testing.T) {
 		virtual := time.Now()
-		if wrong := Run(t, s, log); wrong != "" {
+		var wrong string
+		if wrong, swaps = Run(t, s, log); wrong != "" {
 			t.Errorf("%s\nagain: go test ./integration/internal/whole -run %s -start %d -seeds 1 -logs", wrong, name, s.Seed)
 		}
 		t.Logf("%svirtual time %s", s, time.Since(virtual).Truncate(time.Second))
 	})
 	t.Logf("real time %s", time.Since(began).Truncate(time.Millisecond))
+	return swaps
 }

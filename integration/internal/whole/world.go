@@ -43,6 +43,7 @@ type world struct {
 
 	watches sync.WaitGroup // waits for members to become ready, and supervisors
 
+	swaps   map[string]int // see swapOutcomes; only the goroutine that runs the steps uses it
 	stepIDs stepIDs
 	skipped atomic.Int64 // nanoseconds by which the time of day has jumped forward
 	stops   atomic.Int64 // how often awaitSafeToStop has found the cluster stable
@@ -97,7 +98,7 @@ func memberID(i int) string { return fmt.Sprint("m", i) }
 func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
 	w := &world{t: t, script: s, log: log, began: time.Now(), net: chainmailtest.NewNetwork(memoryDirs{t}),
 		links: newLinkStates(s), soleReplica: map[string]*member{}, majorityLostAt: map[path]time.Time{},
-		probed: make(chan struct{})}
+		probed: make(chan struct{}), swaps: map[string]int{}}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.found.began = w.began
 	w.types = newLedgers(w)
