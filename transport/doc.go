@@ -151,7 +151,8 @@
 // the loss to the sender, and [Handler.OnMissed] to the receiver. The sender reconnects with
 // exponential backoff, and refuses new frames while it backs off. An inbound connection from the
 // peer shows that the peer is reachable again. For one second after that, frames for it are
-// queued, and the sender keeps dialing, with a pause after each failure.
+// queued, and the sender keeps dialing, with a pause after each failure. The inbound connection
+// also ends such a pause, at most every 100 ms.
 //
 // A member that has failed closes all its connections and refuses new ones; see
 // [Transport.Silence].

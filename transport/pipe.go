@@ -38,6 +38,9 @@ type pipe struct {
 	wake         chan struct{}
 	removed      chan struct{} // closed when the member has left: see RemovePeer
 
+	redial   chan struct{} // capacity 1: the member was found reachable since the last dial began
+	redialAt time.Time     // before this time, redial ends no pause; used only by the writer
+
 	ended      chan struct{}      // closed when the writer has let go of raw
 	cancelDial context.CancelFunc // of the last dial; nil before the first
 
@@ -78,7 +81,7 @@ func (t *Transport) pipe(to string, lane Lane) (*pipe, error) {
 		if _, err := t.resolve(to); err != nil {
 			return nil, err
 		}
-		p = &pipe{t: t, key: k, wake: make(chan struct{}, 1), removed: make(chan struct{})}
+		p = &pipe{t: t, key: k, wake: make(chan struct{}, 1), redial: make(chan struct{}, 1), removed: make(chan struct{})}
 		t.pipes[k] = p
 		t.wg.Go(p.run)
 	}
@@ -264,7 +267,7 @@ func (p *pipe) run() {
 		if fails > 0 {
 			// An inbound connection cancels the backoff. Two members whose connections end at once
 			// would otherwise redial each other without a pause.
-			syncx.Sleep(p.t.ctx, minDialInterval)
+			p.pause(minDialInterval)
 		}
 	}
 }
@@ -304,6 +307,7 @@ func (t *Transport) clearBackoff(member string) {
 		p.backoffUntil = time.Time{}
 		p.lastErr = nil
 		p.mu.Unlock()
+		syncx.Signal(p.redial)
 	}
 }
 
@@ -370,12 +374,36 @@ func (p *pipe) dialWithRetry() (conn, raw net.Conn, peer Peer, err error) {
 		if err == nil || p.t.ctx.Err() != nil || !worthRetrying {
 			return conn, raw, peer, err
 		}
-		syncx.Sleep(p.t.ctx, backoff.Delay(try))
+		p.pause(backoff.Delay(try))
+	}
+}
+
+// minRedialInterval is the least time between two pauses of a lane that end early. Each dial may in
+// turn end a pause of the member, so the two would otherwise drive each other.
+const minRedialInterval = 2 * minDialBackoff
+
+// pause waits for d before the next dial, or until the member is found reachable. Its heartbeats
+// pass from then on, so calls count on this lane.
+func (p *pipe) pause(d time.Duration) {
+	fixed := min(d, max(time.Until(p.redialAt), 0))
+	syncx.Sleep(p.t.ctx, fixed)
+	if fixed == d {
+		return
+	}
+	select {
+	case <-p.redial:
+		p.redialAt = time.Now().Add(minRedialInterval)
+	case <-time.After(d - fixed):
+	case <-p.t.ctx.Done():
 	}
 }
 
 // dial makes one attempt to connect, which restartDials may end. peer has the address that was dialed.
 func (p *pipe) dial() (conn, raw net.Conn, peer Peer, err error) {
+	select {
+	case <-p.redial: // this dial answers it
+	default:
+	}
 	addr, err := p.t.resolve(p.key.member)
 	if err != nil {
 		return nil, nil, Peer{}, err

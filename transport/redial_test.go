@@ -71,6 +71,26 @@ func TestMembersPauseBetweenDials(t *testing.T) {
 	}
 }
 
+func TestLaneDialsAtOnceWhenMemberIsBack(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		n := inMemory(t)
+		a := n.start("a", &recorder{})
+		closeSoon(t, n.start("b", &recorder{}).Transport)
+		if err := a.Send("b", Messages, 1, []byte("queued")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(firstDialTimeout / 2) // the pauses are long by now
+		b := n.start("b", &recorder{})
+		if err := b.Send("a", Messages, 1, nil); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Microsecond)
+		if got := len(b.receivedFrame()); got != 1 {
+			t.Errorf("got %d frames right after the member has connected, want the queued one", got)
+		}
+	})
+}
+
 // hangsUp closes each inbound heartbeat connection of m at its first heartbeat.
 type hangsUp struct {
 	*heartbeats
