@@ -29,7 +29,7 @@ type spooler struct {
 }
 
 // ingestDelay is how long the tables of one shard may wait for those of the others. Each ingestion
-// flushes the memtable, which stops all writes for a moment and causes compactions.
+// stops all writes for a few syncs, and causes a flush and compactions.
 const ingestDelay = time.Second
 
 func (s *spooler) start(e *Engine) {

@@ -56,7 +56,12 @@ type Resumer interface {
 }
 
 // Ingester is a Backend that can write sorted records to files in advance, without delaying other writes.
-type Ingester interface{ NewTables() Tables }
+type Ingester interface {
+	NewTables() Tables
+	// PrepareIngestion reports whether a Batch with Tables could be written without a long wait. If not,
+	// it starts the background work that this needs. No write may begin during the call.
+	PrepareIngestion(ctx context.Context) (isReady bool, err error)
+}
 
 // Tables holds records that are not part of a backend until it has written a Batch with them. Its methods
 // are not safe for concurrent use. The backend removes unused Tables when it is closed or opened.

@@ -6,8 +6,10 @@ import (
 	"encoding/binary"
 	"iter"
 	"slices"
+	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/syncx"
 )
 
 // spool holds new copies of one shard that are not part of the store yet. They are in memory while they
@@ -28,6 +30,10 @@ const (
 	maxSpooledBytes = 64 << 20
 	// putBytes estimates the memory of a held Put, beyond what Totals.Bytes counts.
 	putBytes = 448
+	// An ingestion asks the backend every IngestPollInterval whether it is ready. After maxIngestWait it
+	// stops the other writes, which may otherwise keep the backend busy forever.
+	IngestPollInterval = 2 * time.Millisecond
+	maxIngestWait      = time.Second
 )
 
 // Spool adds copies to the spool of a shard. The store must have nothing of their keys until Ingest has
@@ -115,7 +121,9 @@ func (s *Store) Ingest(ctx context.Context, shards []int) error {
 	if len(written) == 0 {
 		return nil
 	}
-	s.mu.Lock()
+	if err := s.lockForIngestion(ctx); err != nil {
+		return s.explain("write", err)
+	}
 	s.batch.reset()
 	totals := s.begun.clone()
 	for _, sp := range written {
@@ -131,6 +139,23 @@ func (s *Store) Ingest(ctx context.Context, shards []int) error {
 		s.publish(totals)
 	}
 	return s.explain("write", err)
+}
+
+// lockForIngestion locks mu at a time when the backend is ready for tables. Other writes go on until then.
+func (s *Store) lockForIngestion(ctx context.Context) error {
+	backend := s.backend.Backend.(Ingester)
+	for deadline := time.Now().Add(maxIngestWait); ; {
+		s.mu.Lock()
+		isReady, err := backend.PrepareIngestion(ctx)
+		if err == nil && (isReady || time.Now().After(deadline)) {
+			return nil
+		}
+		s.mu.Unlock()
+		if err != nil {
+			return err
+		}
+		syncx.Sleep(ctx, IngestPollInterval)
+	}
 }
 
 // keyList is a list of keys that takes little memory besides their bytes.

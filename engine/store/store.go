@@ -5,11 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/disk"
+	"chainmail/internal/syncx"
 )
 
 // Errors that a store or its backend can fail with. They are wrapped in a text that tells the
@@ -36,8 +36,8 @@ type Store struct {
 	totals  atomic.Pointer[Totals]         // as of the last durable write
 	spools  [protocol.Shards]spool
 
-	mu       sync.Mutex // held while a write begins; it guards the next fields
-	begun    *Totals    // as of the last write that has begun
+	mu       syncx.Mutex // held while a write begins, which may take syncs; it guards the next fields
+	begun    *Totals     // as of the last write that has begun
 	identity Identity
 	batch    Batch
 }

@@ -8,17 +8,11 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"chainmail/engine/store"
+	"chainmail/internal/syncx"
 )
 
-// writerState is what a write must know about earlier ones. Only the write that is beginning uses it.
-type writerState struct {
-	needsFlush bool // the memtable may have records
-
-	isTruncated bool // Close reads it after the last write
-}
-
-// ingest has the same effect as commit, and also adds the records of finished tables. It bypasses the WAL
-// and the memtable. A table that overlaps no other goes to the last level, so its records are written
+// ingest has the same effect as commit, and also adds the records of finished tables. The records bypass the
+// WAL and the memtable. A table that overlaps no other goes to the last level, so its records are written
 // only once.
 //
 // An ingested record replaces any other version. So all earlier writes must have been applied.
@@ -29,8 +23,8 @@ func (b *Backend) ingest(ops []store.Op, finished []store.Tables, count writeCou
 			return err
 		}
 	}
-	// Only the MANIFEST records an ingestion, and Pebble ignores a damaged end of that file. The
-	// count must vanish with the records, or nothing would show that they are missing.
+	// After a flush only the MANIFEST records an ingestion, and Pebble ignores a damaged end of that
+	// file. The count must vanish with the records, or nothing would show that they are missing.
 	last, err := own.tableFor(writeCountKey)
 	if err != nil {
 		return err
@@ -42,30 +36,49 @@ func (b *Backend) ingest(ops []store.Op, finished []store.Tables, count writeCou
 	for _, t := range finished {
 		paths = append(paths, t.(*tables).paths...)
 	}
-	// Ingest would flush the memtable itself, but would wait forever if that fails.
-	if err := b.flushMemTable(); err != nil {
-		return err
+	// Ingest would wait for the flush itself, but forever if that fails.
+	for {
+		isReady, err := b.prepareIngestion()
+		if err != nil {
+			return err
+		}
+		if isReady {
+			return b.db.Ingest(context.Background(), paths)
+		}
+		if !syncx.Sleep(b.ctx, store.IngestPollInterval) {
+			return context.Cause(b.ctx)
+		}
 	}
-	return b.db.Ingest(context.Background(), paths)
 }
 
-// flushMemTable moves the earlier writes into tables. Ingest would do so itself, because each write
-// overlaps all others in the count of writes. But it would wait forever for a flush that fails.
-func (b *Backend) flushMemTable() error {
-	if !b.writer.needsFlush {
-		return nil
-	}
-	b.writer.needsFlush = false
-	flushed, err := b.db.AsyncFlush()
-	if err != nil {
+// PrepareIngestion implements store.Ingester.
+func (b *Backend) PrepareIngestion(ctx context.Context) (bool, error) {
+	var isReady bool
+	err := b.run(ctx, func() (err error) {
+		isReady, err = b.prepareIngestion()
 		return err
+	})
+	if err != nil {
+		return false, err // the function may still be running
 	}
-	select {
-	case <-flushed:
-		return nil
-	case <-b.ctx.Done():
-		return context.Cause(b.ctx)
+	return isReady, nil
+}
+
+// prepareIngestion reports whether Pebble has only one memtable, and otherwise sees to a flush.
+//
+// Each ingestion overlaps the earlier writes in their count. With one memtable, Pebble notes the tables
+// in its WAL, and flushes in the background. With more, it waits for the flush, which syncs a table for
+// each span.
+func (b *Backend) prepareIngestion() (isReady bool, err error) {
+	m := b.db.Metrics()
+	if m.MemTable.Count == 1 {
+		return true, nil
 	}
+	// Nothing else flushes the small memtables after a start. During a flush, AsyncFlush may block.
+	if m.Flush.NumInProgress == 0 {
+		_, err = b.db.AsyncFlush()
+	}
+	return false, err
 }
 
 // removeIncoming removes the tables that an interrupted ingestion has left. Those that the database

@@ -21,6 +21,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/engine/store/internal/storetest"
+	"chainmail/internal/test/slowfs"
 	"chainmail/internal/test/testenv"
 )
 
@@ -142,6 +143,57 @@ func TestFullDiskDuringIngestion(t *testing.T) {
 	}
 }
 
+// TestIngestionStopsWritesForFewSyncs also begins with several small memtables, as after a start.
+func TestIngestionStopsWritesForFewSyncs(t *testing.T) {
+	for copies, memTables := range map[int]int64{10: 1, 1000: 3} {
+		testenv.VirtualTime(t, func(t *testing.T) {
+			want := storetest.Model{}
+			disk := &slowfs.FS{FS: vfs.NewMem()}
+			p := &place{dir: "copies", files: disk, memory: 64 << 20}
+			s := p.must(t)
+			check(t, write(t, s, want, 0, copies))
+			disk.SetDelay(time.Millisecond)
+			if got := p.backend.db.Metrics().MemTable.Count; got != memTables {
+				t.Fatalf("got %d memtables, want %d", got, memTables)
+			}
+			puts := bulkPuts(want, 2*keysForTables)
+			done := make(chan error, 1)
+			go func() { done <- errors.Join(ingest(s, puts[:keysForTables]), ingest(s, puts[keysForTables:])) }()
+			var longest time.Duration
+			for len(done) == 0 {
+				began := time.Now()
+				finish, err := s.Begin(t.Context(), nil, &protocol.Placement{})
+				longest = max(longest, time.Since(began))
+				check(t, err)
+				check(t, finish())
+			}
+			if longest == 0 || longest > 8*time.Millisecond {
+				t.Errorf("with %d memtables, a write has waited %s for the lock, want at most 8 syncs", memTables, longest)
+			}
+			check(t, <-done, want.Diff(s))
+		})
+	}
+}
+
+// TestFailedFlushEndsIngestion fills the disk when an ingestion needs a flush, which Pebble repeats forever.
+func TestFailedFlushEndsIngestion(t *testing.T) {
+	want := storetest.Model{}
+	disk := vfs.NewMem()
+	failFlush := errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpCreate && strings.HasSuffix(op.Path, ".sst") && !strings.Contains(op.Path, incomingPrefix) {
+			return syscall.ENOSPC
+		}
+		return nil
+	})
+	s := (&place{dir: "copies", files: errorfs.Wrap(disk, failFlush), memory: 64 << 20}).must(t)
+	check(t, write(t, s, want, 0, 1000))
+	if err := ingest(s, bulkPuts(storetest.Model{}, keysForTables)); !errors.Is(err, store.ErrNoSpace) {
+		t.Fatalf("got %v, want %v", err, store.ErrNoSpace)
+	}
+	check(t, s.Close())
+	checkRecovery(t, disk, want) // a blocked ingestion would have kept the directory locked
+}
+
 func TestIngestionNeedsNoHardLinks(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	x := ingestWith(t, disk, func(op errorfs.Op) error {
@@ -161,7 +213,7 @@ func TestVanishedIngestionIsDetected(t *testing.T) {
 		testenv.VirtualTime(t, func(t *testing.T) {
 			p := newPlace(t)
 			s := p.must(t)
-			check(t, p.backend.flushMemTable())
+			check(t, p.backend.db.Flush())
 			synctest.Wait()
 			before := contents(t, p.dir)
 			want := storetest.Model{}

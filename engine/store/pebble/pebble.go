@@ -55,8 +55,9 @@ type Backend struct {
 	reserve   uint64 // see store.Space.ReserveBytes
 	reclaimer reclaimer
 	flattener flattener
-	writer    writerState
 	incoming  incoming
+
+	isTruncated bool // Close reads it after the last write
 
 	ctx  context.Context // ends with Close or with the first failure, which is its cause
 	fail context.CancelCauseFunc
@@ -427,8 +428,6 @@ func (b *Backend) commit(ops []store.Op, count writeCount, applied chan<- error)
 		}
 	}
 	batch.Merge(writeCountKey, count.encode(), nil)
-	// The next ingestion overlaps this batch in the count of writes, so it must flush first.
-	b.writer.needsFlush = true
 	// DB.Apply would call Fatalf if the sync of the WAL fails.
 	if err := b.db.ApplyNoSyncWait(batch, pebble.Sync); err != nil {
 		return err
@@ -572,7 +571,7 @@ func (b *Backend) release() (err error) {
 	if b.db != nil {
 		err = cmp.Or(b.db.Close(), b.files.Err())
 	}
-	if err == nil && b.writer.isTruncated {
+	if err == nil && b.isTruncated {
 		err = b.removeRecycledWALs()
 	}
 	if b.mark != nil {

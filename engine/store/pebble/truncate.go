@@ -13,7 +13,7 @@ func (b *Backend) Truncate(ctx context.Context, from []byte) error {
 		if err := b.db.Excise(ctx, pebble.KeyRange{Start: from, End: writeCountKey}); err != nil {
 			return err
 		}
-		b.writer.isTruncated = true
+		b.isTruncated = true
 		// A table that has a remaining key keeps its whole file until it is rewritten.
 		return b.db.Compact(ctx, []byte{0}, []byte{0xff, 0xff}, false)
 	})
