@@ -54,7 +54,8 @@ type operation struct {
 	began   protocol.Time  // when the request was first sent
 	giveUp  protocol.Time  // when to stop waiting for slow members; see proposer.noteAnswer
 
-	inquiries []inquiry // at most one for each replica
+	wasRefused bool      // a replica has refused a Prepare since owner.acquire
+	inquiries  []inquiry // at most one for each replica
 }
 
 type actState uint8

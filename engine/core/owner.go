@@ -61,7 +61,7 @@ const (
 	// be gone permanently. It is measured from the start of the round, and does not apply while a
 	// caller still waits for the round.
 	lastRoundWait = 5000 * ms
-	// refusedPause is the initial backoff after a replica has refused a Prepare. receivingWait is the
+	// refusedPause is the initial backoff when replicas keep refusing Prepares. receivingWait is the
 	// pause before a request is resent to a replica that has not filled the key yet.
 	refusedPause  = 8 * ms
 	receivingWait = 12 * ms
@@ -107,6 +107,7 @@ func (o *owner) activationOf(k protocol.Key) *activation {
 // former owner to release the key, or asks the replicas for promises at once.
 func (o *owner) acquire(a *activation) {
 	a.tries = 0
+	a.wasRefused = false
 	former := o.cluster.formerOwner(a.slot)
 	if !o.cluster.canRelease(former) {
 		// Safety needs no Release: the new epoch fences a former owner. A Release only lets that
@@ -188,15 +189,7 @@ func (o *owner) promised(m *protocol.Message, b *protocol.Promise) {
 	o.proposer.noteAnswer(a, replicaAnswer{from: m.From, code: b.Code, promise: b})
 	switch b.Code {
 	case protocol.CodeRefused:
-		// A higher epoch is promised. Try again above it, after a backoff, so that two owners do
-		// not keep overtaking each other.
-		o.env.observe(b.Promised)
-		if b.Promised.Version > o.cluster.placement.Version {
-			// Epochs are ordered by version first, so no number is high enough at this version.
-			o.cluster.wantNewer(b.Promised.Version)
-		}
-		o.proposer.backOff(a, refusedPause<<min(a.tries, 5))
-		a.tries++
+		o.retryAbove(a, b.Promised)
 	case protocol.CodeReceiving:
 		o.proposer.retryUnfilled(a)
 	case protocol.CodeOK:
@@ -205,6 +198,24 @@ func (o *owner) promised(m *protocol.Message, b *protocol.Promise) {
 			o.becomeActive(a)
 		}
 	}
+}
+
+// retryAbove prepares again after a replica has refused, because it has promised a higher epoch.
+func (o *owner) retryAbove(a *activation, promised protocol.Epoch) {
+	o.env.observe(promised)
+	switch {
+	case promised.Version > o.cluster.placement.Version:
+		// Epochs are ordered by version first, so no number is high enough at this version.
+		o.cluster.wantNewer(promised.Version)
+	case !a.wasRefused:
+		// One refusal is no sign of a contest. This member may only have missed a promise while it was away.
+		a.wasRefused = true
+		o.proposer.startPrepare(a)
+		return
+	}
+	// Without a backoff, two owners would keep overtaking each other.
+	o.proposer.backOff(a, refusedPause<<min(a.tries, 5))
+	a.tries++
 }
 
 // becomeActive is called once a quorum has promised. It makes the activation active, with the

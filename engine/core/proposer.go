@@ -139,6 +139,8 @@ func (pr *proposer) startPrepare(a *activation) {
 	p := pr.cluster.place(a.slot)
 	a.state = preparing
 	a.version = p.fence
+	// After a restart, this member's numbers begin below the promises on its own disk.
+	pr.env.observe(a.slot.promised)
 	a.epoch = pr.newEpoch()
 	a.confirmedAt = pr.env.now
 	if a.since == 0 || a.have != a.slot.stamp { // a promise alone also counts as a change
