@@ -140,6 +140,10 @@ func (r *router) answered(b *protocol.Answer) {
 		return
 	}
 	r.callers.finish(p, b.Result)
+	if p.waiting {
+		// A redirect often arrives after the placement that explains it, so no review will follow.
+		r.reviewCall(p)
+	}
 }
 
 // peerLost fails the calls that were sent to a member whose connection was lost. They get
