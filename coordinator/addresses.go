@@ -51,6 +51,14 @@ func (p *addressBook) remove(id string) {
 	delete(p.found, id)
 }
 
+// prune drops the addresses of the servers that have left.
+func (p *addressBook) prune(hasLeft func(id string) bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.found, func(id string, _ addressOverride) bool { return hasLeft(id) })
+	maps.DeleteFunc(p.reported, func(id, _ string) bool { return hasLeft(id) })
+}
+
 // addHint records the address that a Raft server reports for itself, unverified, as a place to
 // look for it later.
 func (p *addressBook) addHint(id, addr string) {

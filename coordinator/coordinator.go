@@ -29,6 +29,7 @@ import (
 //	repair              leader loop its result, or Close  Close
 //	findCluster, rejoin Open        Close                 Close
 //	probeSeeds          Open        Close                 Close
+//	prune               Open        Close                 Close
 //	accept              Open        Close                 Close
 //	serveConn           accept      its connection, Close Close
 //	stopWhenBroken      Open        Close, or a failure   Close
@@ -67,6 +68,7 @@ type local struct {
 	wg      sync.WaitGroup
 
 	netTransport *raft.NetworkTransport
+	dialed       dialedConns // by netTransport
 	gate         *gate
 	ended        chan struct{} // closed when Raft has stopped, or was not started
 	hadState     bool
@@ -140,6 +142,7 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	c.wg.Go(c.lead)
 	c.wg.Go(c.compare)
 	c.wg.Go(c.probeSeeds)
+	c.wg.Go(c.prune)
 	c.wg.Go(c.stopWhenBroken)
 	c.wg.Go(func() {
 		if !c.hadState { // a member with a Raft log has its cluster, and must never form another

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"maps"
 	"sync"
 	"time"
 
@@ -80,7 +81,6 @@ func (h *health) observe(o raft.Observation) {
 		// Raft has started or stopped replicating to it, and reports no end of earlier failures.
 		delete(h.silent, id)
 		if d.Removed {
-			h.pruneRemoved()
 			h.ended[id] = time.Now()
 			delete(h.stale, id)
 		}
@@ -91,14 +91,15 @@ func (h *health) observe(o raft.Observation) {
 // ignore late failures of heartbeats to it.
 const removedTTL = time.Minute
 
-// pruneRemoved deletes the records of members that were removed more than removedTTL ago.
-func (h *health) pruneRemoved() {
-	for id, at := range h.ended {
-		if time.Since(at) > removedTTL {
-			delete(h.ended, id)
-			delete(h.stale, id)
-		}
-	}
+// prune deletes the records of the members that have left.
+func (h *health) prune(hasLeft func(id string) bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	maps.DeleteFunc(h.ended, func(_ string, at time.Time) bool { return time.Since(at) > removedTTL })
+	isForgotten := func(id string) bool { return hasLeft(id) && h.ended[id].IsZero() }
+	maps.DeleteFunc(h.stale, func(id string, _ int) bool { return isForgotten(id) })
+	maps.DeleteFunc(h.silent, func(id string, _ time.Time) bool { return isForgotten(id) })
+	maps.DeleteFunc(h.registered, func(id string, _ time.Time) bool { return isForgotten(id) })
 }
 
 // isStale reports whether a failed heartbeat is stale and must be ignored: it was sent before Raft

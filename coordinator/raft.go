@@ -57,7 +57,7 @@ func (l layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, err
 		return nil, noConnection{fmt.Errorf("member %s is expected at %s, and %q answers",
 			id, s.Address, peer.Member())}
 	}
-	return conn, nil
+	return l.c.dialed.track(string(id), conn), nil
 }
 
 const (

@@ -39,7 +39,7 @@ func (l *commandLimiter) allow(member string, now time.Time) bool {
 		l.byMember = map[string]*rate.Limiter{}
 	}
 	if len(l.byMember) > maxLimiters {
-		maps.DeleteFunc(l.byMember, func(_ string, x *rate.Limiter) bool { return x.TokensAt(now) >= commandBurst })
+		l.evictIdle(now)
 	}
 	if l.byMember[member] == nil {
 		l.byMember[member] = rate.NewLimiter(commandsPerSecond, commandBurst)
@@ -49,4 +49,16 @@ func (l *commandLimiter) allow(member string, now time.Time) bool {
 		return false
 	}
 	return true
+}
+
+// prune frees the limiters of idle members, and so of those that have left.
+func (l *commandLimiter) prune(now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.evictIdle(now)
+}
+
+// evictIdle deletes the limiters that are as good as new. The caller holds mu.
+func (l *commandLimiter) evictIdle(now time.Time) {
+	maps.DeleteFunc(l.byMember, func(_ string, x *rate.Limiter) bool { return x.TokensAt(now) >= commandBurst })
 }

@@ -277,6 +277,15 @@ func (t *Transport) DropUnlisted(unlisted func(member string) bool) {
 	})
 }
 
+// DropInbound closes all connections that a member which has left has opened. It may hang, and
+// those of Raft have no timeout.
+func (t *Transport) DropInbound(member string) {
+	t.conns.drop(func(_ net.Conn, info connInfo) bool { return info.inbound && !info.isClient() && info.member == member })
+	t.conns.mu.Lock()
+	defer t.conns.mu.Unlock()
+	delete(t.conns.newer, member)
+}
+
 // Reject closes the inbound connection of a peer that has sent an invalid frame, and counts it in
 // Stats.BadFrames. The Handler calls it.
 func (t *Transport) Reject(from Peer) {

@@ -168,3 +168,18 @@ func TestRaftDialTimeout(t *testing.T) {
 		t.Errorf("after %s: %v", d, err)
 	}
 }
+
+func TestDropInboundEndsRaftStreamsOfOneMember(t *testing.T) {
+	n := loopback(t)
+	a, b, left := n.start("a", &recorder{}), n.start("b", &recorder{}), n.start("left", &recorder{})
+	out, in := raftPair(t, a, b)
+	_, dropped := raftPair(t, left, b)
+	b.DropInbound("left")
+	if _, err := dropped.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("got %v from the member that has left, want a closed connection", err)
+	}
+	out.Write([]byte{1})
+	if _, err := in.Read(make([]byte, 1)); err != nil {
+		t.Errorf("got %v from the member that stays", err)
+	}
+}

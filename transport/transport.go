@@ -423,7 +423,10 @@ func (t *Transport) serveLane(conn, raw net.Conn, peer Peer, lane Lane) {
 // tells the Handler that frames may have been lost.
 func (t *Transport) noteBroken(peer Peer) {
 	t.mu.Lock()
-	t.broken[peer.Member] = peer.Start
+	// No call waits at an unknown member, and RemovePeer may have been called for it already.
+	if _, isKnown := t.cfg.Resolve(peer.Member); isKnown {
+		t.broken[peer.Member] = peer.Start
+	}
 	t.mu.Unlock()
 	t.cfg.Handler.OnMissed(peer.Member)
 }

@@ -3,11 +3,13 @@ package inprocess
 import (
 	"fmt"
 	"runtime"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/internal/test/testenv"
 )
 
@@ -49,5 +51,46 @@ func TestChurnLeavesNothing(t *testing.T) {
 			t.Errorf("goroutines after 1, 5 and 9 members that came and went: %v", goroutines)
 		}
 		t.Log(goroutines)
+	})
+}
+
+// TestDepartedMembersAreFreed lets members with new IDs come and go: in order, and without a word. The
+// connections, goroutines and metric series must return to their level, also at a former leader.
+func TestDepartedMembersAreFreed(t *testing.T) {
+	testenv.SkipIfShort(t)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 3})
+		type level struct{ connections, goroutines, series int }
+		measure := func() (l level) {
+			time.Sleep(80 * time.Second)
+			synctest.Wait()
+			l.goroutines = runtime.NumGoroutine()
+			for i := range 3 {
+				for _, m := range c.Node(i).Admin().Metrics() {
+					l.series++
+					if m.Name == "chainmail_transport_connections" {
+						l.connections += int(m.Value)
+					}
+				}
+			}
+			return l
+		}
+		c.Remove(c.Add(1)...) // opens the lanes among the members that stay
+		before := measure()
+		for range testenv.ByTier(1, 1, 8) {
+			guests := append(c.Add(1), c.Standby(5)...)
+			leader := slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return coordinator.Of(c.Node(i)).IsLeader() })
+			c.Pause(leader)
+			time.Sleep(5 * time.Second) // another member is elected
+			c.Resume(leader)
+			c.Partition(guests[:1], []int{0, 1, 2})
+			c.Kill(guests[0]) // nobody sees its connections end
+			c.Remove(guests...)
+		}
+		// Raft may pool a second connection to each follower, with two ends and three goroutines.
+		after := measure()
+		if after.connections > before.connections+2*2 || after.goroutines > before.goroutines+2*3 || after.series != before.series {
+			t.Errorf("got %+v, want about %+v as before", after, before)
+		}
 	})
 }

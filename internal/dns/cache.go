@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"time"
 )
@@ -15,6 +17,9 @@ const (
 	fastLookupTime = 50 * time.Millisecond
 	// lookupTimeout lets the resolver time out on several name servers, which takes 5 s for each.
 	lookupTimeout = 30 * time.Second
+	// maxNames bounds the names of members that have left. An age would not do, because a name is needed
+	// again when its connections break, which may be days later.
+	maxNames = 1024
 )
 
 // ErrPending means that the caller's context has ended before the first answer for a name. The lookup
@@ -24,8 +29,8 @@ var ErrPending = errors.New("the name server has not answered yet")
 // LookupFunc returns the addresses of a name.
 type LookupFunc func(ctx context.Context, name string) ([]string, error)
 
-// Cache keeps the last addresses of each name. It runs at most one goroutine for each name, which
-// Close ends and waits for.
+// Cache keeps the last addresses of the names that were looked up last. It runs at most one goroutine for
+// each of them, which Close ends and waits for.
 type Cache struct {
 	lookup LookupFunc
 	ctx    context.Context
@@ -92,6 +97,10 @@ func (c *Cache) start(name string) *query {
 		q.last = previous.result
 	}
 	c.latest[name] = q
+	if len(c.latest) > maxNames {
+		byAge := func(a, b string) int { return c.latest[a].began.Compare(c.latest[b].began) }
+		delete(c.latest, slices.MinFunc(slices.Collect(maps.Keys(c.latest)), byAge))
+	}
 	c.wg.Go(func() { c.run(name, q) })
 	return q
 }

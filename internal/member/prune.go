@@ -33,10 +33,12 @@ func (f *follower) pruneRemovedMembers() {
 			delete(since, id)
 			f.updateAddresses(func(addresses map[string]string) { delete(addresses, id) })
 			f.Transport.RemovePeer(id)
+			f.Transport.DropInbound(id)
 			f.sender.delays.remove(id)
 			f.Logger.Debug("forgot a member that has left", "member", id)
 		}
 		f.dropUnlisted(since)
+		f.sender.early.expire()
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
@@ -125,7 +126,12 @@ func (c *sender) sendEarly() {
 // earlyAnswers queues answers to new members whose addresses this member does not know yet.
 type earlyAnswers struct {
 	mu   sync.Mutex
-	list []protocol.Message
+	list []earlyAnswer
+}
+
+type earlyAnswer struct {
+	protocol.Message
+	at time.Time
 }
 
 // maxEarlyAnswers is the maximum number of answers that are queued for new members whose addresses
@@ -135,7 +141,7 @@ const maxEarlyAnswers = 1024
 func (e *earlyAnswers) put(m protocol.Message) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.list = append(e.list, m)
+	e.list = append(e.list, earlyAnswer{m, time.Now()})
 	if d := len(e.list) - maxEarlyAnswers; d > 0 {
 		e.list = slices.Delete(e.list, 0, d)
 	}
@@ -146,12 +152,19 @@ func (e *earlyAnswers) put(m protocol.Message) {
 func (e *earlyAnswers) take(listed func(id string) bool) (out []protocol.Message) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.list = slices.DeleteFunc(e.list, func(m protocol.Message) bool {
+	e.list = slices.DeleteFunc(e.list, func(m earlyAnswer) bool {
 		if !listed(m.To) {
 			return false
 		}
-		out = append(out, m)
+		out = append(out, m.Message)
 		return true
 	})
 	return out
+}
+
+// expire drops the answers that have waited for removedMemberTTL. Their recipient is not new, but has left.
+func (e *earlyAnswers) expire() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.list = slices.DeleteFunc(e.list, func(m earlyAnswer) bool { return time.Since(m.at) >= removedMemberTTL })
 }

@@ -3,6 +3,7 @@ package member
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -21,4 +22,17 @@ func TestTooLargeMessageIsLogged(t *testing.T) {
 			t.Errorf("got the log %q, want %q in it", log.String(), want)
 		}
 	}
+}
+
+func TestAnswersToMembersThatHaveLeftExpire(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var early earlyAnswers
+		early.put(protocol.Message{To: "left"})
+		time.Sleep(removedMemberTTL)
+		early.put(protocol.Message{To: "new"})
+		early.expire()
+		if got := early.take(func(string) bool { return true }); len(got) != 1 || got[0].To != "new" {
+			t.Errorf("got %v, want only the answer to the new member", got)
+		}
+	})
 }
