@@ -18,7 +18,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	raftmetrics "github.com/hashicorp/go-metrics/compat"
-	sink "github.com/hashicorp/go-metrics/compat/prometheus"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	dto "github.com/prometheus/client_model/go"
@@ -48,9 +47,9 @@ type agent struct {
 	tokens   tokenFile                  // used only by run, once the agent has started
 	grants   atomic.Pointer[api.Grants] // from the last valid token file
 	stopOnce sync.Once
-	sighup   chan os.Signal       // SIGHUP. Capacity 1: several signals coalesce into one reload
-	lifeline io.Reader            // if not nil, the agent stops when this reader reaches EOF
-	raftSink *prometheus.Registry // the metrics of hashicorp/raft
+	sighup   chan os.Signal // SIGHUP. Capacity 1: several signals coalesce into one reload
+	lifeline io.Reader      // if not nil, the agent stops when this reader reaches EOF
+	raftSink *raftSink      // nil without Prometheus
 
 	isLeaving atomic.Bool // set while the goroutine of requestLeave runs
 
@@ -111,6 +110,9 @@ func (a *agent) run(ctx context.Context) error {
 		case <-ticker.C:
 			// A changed token file takes effect without a SIGHUP.
 			a.readTokens(false)
+			if a.raftSink != nil {
+				a.raftSink.prune(coordinator.Of(a.node).Placement())
+			}
 		case <-a.node.Done():
 			return a.exitResult()
 		case <-ended: // see --stop-on-stdin-eof
@@ -315,19 +317,13 @@ func copyChanged[T comparable](to *T, before, after T) {
 	}
 }
 
-// bridgeRaftMetrics exports the metrics of hashicorp/raft to Prometheus. Idle series never expire,
-// because a gap would look like a counter reset.
+// bridgeRaftMetrics makes hashicorp/raft report its metrics to a.raftSink.
 func (a *agent) bridgeRaftMetrics() {
-	a.raftSink = prometheus.NewRegistry()
-	s, err := sink.NewPrometheusSinkFrom(sink.PrometheusOpts{Expiration: 0, Registerer: a.raftSink})
-	if err != nil {
-		a.log.Warn("raft metrics are off", "error", err)
-		return
-	}
+	a.raftSink = newRaftSink()
 	c := raftmetrics.DefaultConfig("cluster")
 	c.EnableHostname = false
 	c.EnableRuntimeMetrics = false
-	if _, err := raftmetrics.NewGlobal(c, s); err != nil {
+	if _, err := raftmetrics.NewGlobal(c, a.raftSink); err != nil {
 		a.log.Warn("raft metrics are off", "error", err)
 	}
 }
