@@ -222,14 +222,14 @@ func (c *copies) promise(s *slot, e protocol.Epoch) {
 // commit applies an owner's write, a delta of pages, to the local copy and saves it. The argument
 // result is the copy's pages after the write.
 func (c *copies) commit(s *slot, b *protocol.Accept, result protocol.Pages) {
-	c.setMeta(s, higher(s.promised, b.Stamp.Epoch), b.Stamp)
+	c.setMeta(s, s.promiseToStore(b.Stamp.Epoch), b.Stamp)
 	s.pages = result
 	c.save(s, b.Pages, b.Removed)
 }
 
 // install replaces the whole copy with a newer one.
 func (c *copies) install(s *slot, promised protocol.Epoch, stamp protocol.Stamp, pages []protocol.Page) {
-	c.setMeta(s, higher(s.promised, higher(promised, stamp.Epoch)), stamp) // a promise never goes back
+	c.setMeta(s, s.promiseToStore(higher(promised, stamp.Epoch)), stamp)
 	c.replacePages(s, pages)
 }
 

@@ -194,7 +194,7 @@ func TestMergeKeepsHigherPromiseAndNewerStamp(t *testing.T) {
 	}{
 		{whole(key, metaOfB(7, 1)), metaOfB(7, 2)},
 		{whole(key, metaOfB(5, 3)), metaOfB(6, 3)},
-		{protocol.SentCopy{Key: key, Meta: metaOfB(7, 3)}, metaOfB(7, 2)},
+		{protocol.SentCopy{Key: key, Meta: metaOfB(7, 3)}, metaOfB(6, 2)}, // the promise waits for the pages
 	} {
 		s := joinerSolo(t)
 		s.hear("a", s.singleAnswer(whole(key, metaOfB(6, 2))))

@@ -16,6 +16,9 @@ type want struct {
 	advertised []advertisement
 	fetch      uint64   // Seq of the last Fetch that asked for the key
 	sessions   []uint64 // serials of the sessions that cannot finish until the state arrives
+	// promised is the highest promise that the sources have listed. It is stored only together with a
+	// state; see slot.promiseToStore.
+	promised protocol.Epoch
 }
 
 // advertisement is the newest stamp that one source has advertised for a key.
@@ -55,6 +58,15 @@ func (w *want) newest() iter.Seq[string] {
 func (s *slot) hasPendingFetch() bool {
 	isNewer := func(n advertisement) bool { return s.stamp.Less(n.stamp) }
 	return s.want != nil && slices.ContainsFunc(s.want.advertised, isNewer)
+}
+
+// promiseToStore returns the promise that a slot's copy gets with a new state of the epoch e.
+func (s *slot) promiseToStore(e protocol.Epoch) protocol.Epoch {
+	if s.want != nil {
+		// The state may come from an owner, or from a source that has promised less than another one.
+		e = higher(e, s.want.promised)
+	}
+	return higher(s.promised, e) // a promise never goes back
 }
 
 // mergeCopies merges the copies in a source's answer into the local ones. If any page fails its
@@ -102,26 +114,25 @@ func (r *receiver) mergeCopy(f *session, from string, e *protocol.SentCopy) {
 	}
 	r.copies.load(s)
 	defer r.copies.unloadLarge(s)
-	newer := s.stamp.Less(e.Meta.Stamp)
-	if !newer || !e.Has {
+	switch {
+	case !s.stamp.Less(e.Meta.Stamp):
 		// Take the promise even without a state. Otherwise this member could help an owner to
 		// commit whom the old replicas have already replaced.
 		r.copies.promise(s, e.Meta.Promised)
-	}
-	switch {
-	case !newer: // a stamp never goes back
 	case e.Has: // the entry has the pages
 		r.countTaken(f, e)
 		r.copies.install(s, e.Meta.Promised, e.Meta.Stamp, protocol.ClonePages(e.Pages))
 	default:
-		// The key does not count as filled until the pages have been fetched.
-		r.noteWant(f, s, from, e.Meta.Stamp)
+		// The key does not count as filled until the pages have been fetched. The promise must wait for
+		// them. This may be a tombstone that the other replicas have collected, and its source may be lost.
+		// Its promise alone would then override copies.collected, and admit the state from before the delete.
+		r.noteWant(f, s, from, e.Meta)
 	}
 }
 
 // noteWant records that a source has a newer state of the slot's key, so that the fill f fetches
 // it.
-func (r *receiver) noteWant(f *session, s *slot, from string, stamp protocol.Stamp) {
+func (r *receiver) noteWant(f *session, s *slot, from string, listed protocol.CopyMeta) {
 	if s.want == nil {
 		s.want = &want{}
 	}
@@ -129,7 +140,8 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp protocol.Sta
 		s.want.sessions = append(s.want.sessions, f.serial)
 		f.pendingFetches.push(s)
 	}
-	s.want.advertise(from, stamp)
+	s.want.advertise(from, listed.Stamp)
+	s.want.promised = higher(s.want.promised, listed.Promised)
 }
 
 // maxFetchBacklog limits how many keys may wait to be fetched before a fill stops pulling. It

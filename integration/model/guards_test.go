@@ -38,26 +38,31 @@ func functionsOf(t *testing.T, dirs ...string) map[string]bool {
 }
 
 func TestGuardsNameFunctionsThatExist(t *testing.T) {
-	model, err := os.ReadFile("key.pml")
+	exists := functionsOf(t, "../../engine/core", "../../coordinator/membership")
+	checkGuards(t, "key.pml", exists)
+	checkGuards(t, "tombstone.pml", exists)
+}
+
+func checkGuards(t *testing.T, file string, exists map[string]bool) {
+	model, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	exists := functionsOf(t, "../../engine/core", "../../coordinator/membership")
 	for _, m := range goComment.FindAllStringSubmatch(string(model), -1) {
 		for name := range strings.SplitSeq(m[1], ", ") {
 			if !exists[name] {
-				t.Errorf("key.pml names %s, which does not exist; name the function that has the guard now", name)
+				t.Errorf("%s names %s, which does not exist; name the function that has the guard now", file, name)
 			}
 		}
 	}
 	isSeen := map[string]bool{}
 	for _, m := range eventGuard.FindAllStringSubmatch(string(model), -1) {
 		if guard := m[2]; m[1] == "" && !isSeen[guard] {
-			t.Errorf("key.pml names no function for the guard %s; add a comment that begins with \"Go:\"", guard)
+			t.Errorf("%s names no function for the guard %s; add a comment that begins with \"Go:\"", file, guard)
 		}
 		isSeen[m[2]] = true
 	}
 	if len(isSeen) == 0 {
-		t.Error("got no guards in key.pml, want those whose names begin with \"can\"")
+		t.Errorf("got no guards in %s, want those whose names begin with \"can\"", file)
 	}
 }

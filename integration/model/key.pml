@@ -15,8 +15,11 @@
  * and each holds what was answered before its call began. That is checked at each activation, write and read.
  *
  * A comment that begins with "Go:" names the functions of engine/core and coordinator/membership that have the guard
- * below it. Tombstones, listings and snapshots are not in the model. Nor is the rule that a read without an epoch may need
- * all replicas: linearizability does not depend on it.
+ * below it. Tombstones are in tombstone.pml. Listings and snapshots are not in the model. Nor is the rule that a read without
+ * an epoch may need all replicas: linearizability does not depend on it.
+ *
+ * A key sees only its replica sets. So a swap, in which an heir takes the tokens of a leaver, is a step like ABC -> BCD.
+ * Unlike in a join, the member that the set loses may be dead.
  *
  * Sizes and the variants that must fail are chosen by -D; spaces_test.go lists them.
  */
@@ -51,6 +54,12 @@
 #endif
 #ifndef CREATORS
 #define CREATORS 0	/* writers with a promise for a range, which shows no stamps; this is not safe */
+#endif
+#ifndef DEAD
+#define DEAD 0		/* members that are dead once the first step has begun, as the leaver of a swap may be */
+#endif
+#ifndef BACK_AT
+#define BACK_AT V	/* the version at which they run again */
 #endif
 #ifndef R0
 #define R0 7		/* the set on the first ring, and where steps lead from there */
@@ -151,9 +160,11 @@ byte seen;		/* the longest state that was answered */
 #define unreserved(r)	true
 #endif
 
+#define alive(r)	(!has(DEAD, r) || head == 0 || head >= BACK_AT)
+
 /* counts says whether r may answer a request of version v. */
 /* Go: core.replica.admit, core.receiver.filledKey */
-#define counts(r, v)	(unreserved(r) && ((has(S[v], r) && holds(r)) || (joins(r, v) && received(r, v))))
+#define counts(r, v)	(alive(r) && unreserved(r) && ((has(S[v], r) && holds(r)) || (joins(r, v) && received(r, v))))
 
 /* The code fences each key by itself, and parks a request until it has its version. */
 /* Go: core.replica.admit, core.cluster.fence, core.Core.receive */
@@ -645,7 +656,7 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #define canGoOn(a, v)	(ph[a] != IDLE && ph[a] != OVER && av[a] < (v) && (v) <= head)
 /* Go: core.source.diffRanges, core.receiver.rangesDiffed, core.receiver.keyPulled */
 #define canPull(r, q, v) (ver[r] <= (v) && (v) <= head && fills(r, v) && source(q, v) && answers(q, r, v) && unreserved(r) && \
-	!(ver[r] == (v) && ses[r] == session(r, v) && has(got[r], q)))
+	alive(q) && !(ver[r] == (v) && ses[r] == session(r, v) && has(got[r], q)))
 
 /* It has nothing of the key, and does not count for it. Early copies begin before the step. */
 /* Go: core.receiver.isNew, core.copies.mayReserve */
@@ -801,6 +812,9 @@ end:	do
 	/* the log */
 	:: d_step { head + 1 < V && canStep(R1) -> place(S[head], R1, head + 1) }
 	:: d_step { head + 1 < V && canStep(R2) -> place(S[head], R2, head + 1) }
+#ifdef NEVER_ENDS
+	:: d_step { canAdvance -> assert(false) }
+#endif
 	:: d_step { head + 1 < V && canAdvance -> place(N[head], N[head], 0) }
 	:: d_step { head + 1 < V && canAbort -> place(S[head], S[head], 0) }
 	:: d_step { head + 1 < V && canRetarget -> place(from, R2, head + 1) }

@@ -13,7 +13,8 @@ type space struct {
 	about string
 }
 
-var spaces = slices.Concat(inModel("key.pml", keySpaces), inModel("messages.pml", messageSpaces))
+var spaces = slices.Concat(
+	inModel("key.pml", keySpaces), inModel("tombstone.pml", tombstoneSpaces), inModel("messages.pml", messageSpaces))
 
 // inModel returns a copy of list in which each space searches the given file.
 func inModel(file string, list []space) []space {
@@ -44,6 +45,10 @@ const (
 var keySpaces = []space{
 	{name: "replace", defs: replace3 + " -DV=3 -DDROPS" + one, about: "ABC -> BCD"},
 	{name: "replace-two", defs: replace2 + " -DV=3 -DDROPS" + both, about: "AB -> BC"},
+	{name: "swap-dead", defs: replace3 + " -DV=3 -DDROPS -DDEAD=1" + one, about: "ABC -> BCD, D inherits from A, which is dead"},
+	{name: "swap-abort", defs: replace3 + " -DV=3 -DABORTS -DDEAD=1 -DBACK_AT=2" + one, about: "the same, aborted when A returns"},
+	{name: "swap-return", defs: "-DM=3 -DR0=3 -DR1=6 -DR2=5 -DV=5 -DDEAD=1 -DBACK_AT=2" + one,
+		about: "AB -> BC -> AC, A is dead in its swap, and returns with its old copy beside its heir"},
 	{name: "gain", defs: "-DM=3 -DR0=3 -DR1=7 -DV=3" + both, about: "AB -> ABC"},
 	{name: "lose", defs: shrink3 + " -DV=3 -DDROPS" + one, about: "ABC -> BC, those that stay compare"},
 	{name: "grow", defs: "-DM=3 -DR0=1 -DR1=3 -DR2=7 -DV=5" + one, about: "A -> AB -> ABC"},
@@ -70,6 +75,10 @@ var keySpaces = []space{
 	{name: "expiry-replace", defs: replace3 + " -DV=3 -DWRITERS=3 -DEXPIRERS=2", long: true,
 		about: "ABC -> BCD, a delete without an activation"},
 
+	{name: "swap-never-ends", defs: replace3 + " -DV=3 -DDEAD=1 -DNEVER_ENDS" + one, fails: true,
+		about: "a swap cannot end without its dead leaver"},
+	{name: "swap-one-source", defs: replace3 + " -DV=3 -DDEAD=1 -DONE_SOURCE" + one, fails: true,
+		about: "an heir counts when one of the members that stay has answered"},
 	{name: "no-reservation", defs: stay3 + " -DV=2 -DCRASHES=1 -DSPOOLS -DNO_RESERVATION" + one, fails: true,
 		about: "a member fills a key and counts for it, although an older copy waits for its ingestion"},
 	{name: "poll-latest", defs: stay3 + " -DV=2 -DPOLL_LATEST" + polling, fails: true,
@@ -146,6 +155,19 @@ var keySpaces = []space{
 		about: "ABC -> BCD, retargeted to ABD on the way"},
 	{name: "replace-activations", defs: replace3 + " -DV=3" + third, soak: true, about: "ABC -> BCD, three activations"},
 	{name: "three-rings", defs: rings3 + " -DV=5 -DDROPS" + one, soak: true, about: "ABC -> BCD -> ACD"},
+}
+
+var tombstoneSpaces = []space{
+	{name: "tombstone", about: "ABC -> BCD, the key was deleted, and some replicas have collected its tombstone"},
+	{name: "tombstone-refill", defs: "-DREFILL", about: "the same, while A refills"},
+
+	{name: "promise-before-state", defs: "-DPROMISE_BEFORE_STATE", fails: true,
+		about: "a receiver stores the promise of a listed tombstone before it has fetched it"},
+	{name: "collected-left", defs: "-DCOLLECTED_LEFT", fails: true, about: "a receiver leaves the promise of the collected keys"},
+	{name: "promise-collected", defs: "-DPROMISE_COLLECTED", fails: true, about: "a promise ends with its tombstone"},
+	{name: "majority-collects", defs: "-DMAJORITY_COLLECTS", fails: true, about: "a tombstone is collected when a majority has it"},
+	{name: "leftovers-kept", defs: "-DLEFTOVERS_KEPT", fails: true, about: "a receiver keeps its copy from before the change"},
+	{name: "learner-creates", defs: "-DLEARNER_CREATES", fails: true, about: "a learner without a copy stores a write of an old epoch"},
 }
 
 const snapshot = "-DSNAPSHOT -DMESSAGES=2"

@@ -104,3 +104,21 @@ func isRefillPull(b protocol.Body) bool {
 	}
 	return false
 }
+
+// losePurge reports whether a message is the Purge of a deleted key, and is lost. A change then begins, in
+// which only one source has the tombstone.
+func (in injector) losePurge(b protocol.Body) bool {
+	s := in.s
+	purge, isPurge := b.(*protocol.Purge)
+	wasWritten := func(e protocol.SentCopy) bool { return !e.Meta.Stamp.IsZero() }
+	if !isPurge || !slices.ContainsFunc(purge.Copies, wasWritten) || !s.chance(s.o.Net.LostPurges) {
+		return false
+	}
+	s.fault("lost-purge")
+	s.after(s.between(0, maxStageFaultDelay), func() {
+		if !s.calm {
+			s.log.submit()
+		}
+	})
+	return true
+}

@@ -14,10 +14,10 @@ import (
 var faultKinds = []string{
 	"abort", "ambush", "apart", "backlog", "behind", "belief", "blind", "bloc", "clog", "crash", "cut", "dead", "delay",
 	"double", "echo", "exile", "flip-disk", "flip-page", "gone", "hold", "isolation", "lacking-type", "late-shard",
-	"log-double", "log-late", "log-lost", "log-skip", "loss", "lost", "mark", "outage", "pause", "put-back",
-	"read-error", "recount", "release", "sharp", "stage-clog", "stage-wipe", "slow-spool", "stall", "stalled-call",
-	"stalled-owner", "stalled-refill", "stalled-repeat", "swap", "swap-abort-copy", "swap-abort-switch", "swap-dead",
-	"swap-return", "torn", "twin", "unsynced", "wipe",
+	"log-double", "log-late", "log-lost", "log-skip", "loss", "lost", "lost-purge", "mark", "outage", "pause",
+	"put-back", "read-error", "recount", "release", "sharp", "stage-clog", "stage-wipe", "slow-spool", "stall",
+	"stalled-call", "stalled-owner", "stalled-refill", "stalled-repeat", "swap", "swap-abort-copy", "swap-abort-switch",
+	"swap-dead", "swap-return", "torn", "twin", "unsynced", "wipe",
 }
 
 // fault counts a fault.

@@ -96,6 +96,9 @@ func (n *network) send(ms []protocol.Message) {
 			s.fault("loss")
 			return
 		}
+		if s.inject.losePurge(ms[0].Body) {
+			return
+		}
 		asks := slices.ContainsFunc(ms, isAsk)
 		if s.chance(s.o.Net.Dup) && !asks {
 			s.fault("double")

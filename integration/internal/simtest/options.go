@@ -94,6 +94,8 @@ type Net struct {
 	Together time.Duration
 	Flips    float64 // fraction of bulk transfers in which the sender corrupts a page
 	BulkGaps float64 // probability that a bulk copy leaves a key out
+	// LostPurges is the probability that a replica misses the collection of a tombstone just before a change.
+	LostPurges float64
 	// Backlog is the longest time for which a message of a transfer waits in the queue of its
 	// recipient, as on a busy member. It waits at least half as long, and keeps its place in that queue.
 	Backlog time.Duration
@@ -319,7 +321,22 @@ func Draw(seed uint64) Options {
 	if r.IntN(10) == 0 && o.Faults.Changes > 0 {
 		o.addSwaps(r)
 	}
+	if r.IntN(20) == 0 {
+		o.losePurges(r)
+	}
 	return o
+}
+
+// losePurges replaces a run by one in which steps begin while only some replicas have collected a tombstone.
+func (o *Options) losePurges(r optionRand) {
+	o.Cluster = Cluster{Members: 5, Start: 4, Replicas: 2 + r.IntN(2), VNodes: 1 + r.IntN(4), Durable: true, Shards: 1}
+	o.Cluster.PurgeAfter = minPurgeAfter
+	o.Load = Load{Keys: 20 + r.IntN(20), Clients: 4, Gap: r.dur(20*time.Millisecond, 60*time.Millisecond), Window: 1,
+		Limit: 500 * time.Millisecond, Deletes: 0.4, Others: true, Fresh: 0.3}
+	o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond, LostPurges: 0.4, BulkGaps: r.Float64(),
+		Cuts: r.some(0.3, time.Second, 4*time.Second)}
+	o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}
+	o.Faults = Faults{Crashes: r.some(0.3, 2*time.Second, 6*time.Second)}
 }
 
 // addSwaps gives a run many swaps, and members to spare for them. Any other run may have a few
@@ -622,6 +639,7 @@ var faultSwitches = []struct {
 		o.Disk.Pieces = false
 	}},
 	{"echo", func(o *Options) { o.Net.Echo = 0 }},
+	{"lost-purges", func(o *Options) { o.Net.LostPurges = 0 }},
 	{"dup", func(o *Options) { o.Net.Dup = 0 }},
 	{"stragglers", func(o *Options) { o.Net.Stragglers = 0 }},
 	{"backlog", func(o *Options) { o.Net.Backlog = 0 }},

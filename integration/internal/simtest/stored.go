@@ -75,6 +75,7 @@ func (c *checks) put(h *host, p *protocol.Put, by origin, before, after protocol
 	if outside && before.Meta.Stamp.IsZero() && hasState(after.Pages) {
 		c.s.reach("early-copy")
 	}
+	c.keepsKeyDeleted(h, after)
 	lower := after.Meta.Stamp.Less(before.Meta.Stamp)
 	switch {
 	case p.After.Exists && after.Meta.Promised.Less(before.Meta.Promised):
@@ -152,6 +153,19 @@ func (c *checks) collected(h *host, by origin, tombstone protocol.StoredCopy) {
 		if isOlder && other.up() && c.s.log.knows(other) && !c.s.log.lostCopies(id) {
 			c.s.fail("%s collects %s of %s, and %s of %v holds %s", h.id, tombstone.Meta.Stamp, tombstone.Key, id, replicas, has.Meta.Stamp)
 		}
+	}
+}
+
+// keepsKeyDeleted checks a copy that is only a promise. It overrides the promise of the collected keys, so it must
+// refuse the epoch of a collected tombstone itself. Otherwise the state from before the delete could return.
+func (c *checks) keepsKeyDeleted(h *host, r protocol.StoredCopy) {
+	k := c.keys[r.Key]
+	isOnlyPromise := r.Meta.Stamp.IsZero() && !r.Meta.Promised.IsZero()
+	if c.s.o.Faults.Loss || k == nil || !isOnlyPromise || k.purged.IsZero() {
+		return
+	}
+	if !k.purged.Epoch.Less(r.Meta.Promised) {
+		c.s.fail("%s stores only the promise %s of %s, whose tombstone %s was collected", h.id, r.Meta.Promised, r.Key, k.purged)
 	}
 }
 
