@@ -10,7 +10,7 @@ import (
 // the key. The next owner must take the key as soon as it knows that the process has ended. It
 // learns this from its connections, or the placement lists the member as down or as lost.
 func TestFormerOwnerIsGone(t *testing.T) {
-	const known, maximum = 100 * ms, releaseAgain + 20*ms // the scene ticks every 20 ms
+	const known, maximum = 40 * ms, 20 * ms // before Release is repeated; the scene ticks every 20 ms
 	for _, how := range []string{"connections", "down", "lost"} {
 		s, k, set := reachScene(t)
 		former, next := set[0], set[1]

@@ -22,6 +22,12 @@ func (o *owner) renew(a *activation) {
 	quorumsChanged := a.version != p.fence
 	awaitsQuorum := a.op != 0 && (a.state != active || a.round != nil)
 	switch {
+	case !moved && a.state == releasing && !o.cluster.canRelease(a.former):
+		// The former owner has stopped. The new epoch fences it.
+		o.proposer.startPrepare(a)
+	case !moved && a.state == probing && !o.isProbeFeasible(a.slot, a.stamp):
+		// A member whose answer the Probe needs has stopped. An epoch needs only a majority.
+		o.acquire(a)
 	case moved || quorumsChanged:
 		o.reviewActivation(a)
 	case awaitsQuorum && a.tries > 1:

@@ -84,7 +84,8 @@ func TestProbeWaitsForSlowMinority(t *testing.T) {
 	}{
 		{"c is slow", "b", func(*solo) {}, minMinorityWait - 20*ms, "waits"},
 		{"c is silent", "b", func(*solo) {}, minMinorityWait + resendFirst, "writes"},
-		{"c is down", "b", func(s *solo) { s.markDown("c") }, 2 * resendFirst, "writes"},
+		{"c is down", "b", func(s *solo) { s.markDown("c") }, 0, "writes"},
+		{"c has stopped", "", func(s *solo) { s.step(&ReachChanged{Reach: Reach{Unreachable: [][2]string{{"a", "c"}}}}) }, 0, "writes"},
 		{"b and c are silent", "", func(*solo) {}, 4 * minMinorityWait, "waits"},
 	} {
 		s := stableSolo(t, "a")
