@@ -209,6 +209,31 @@ func TestOwnerAsksLearnerAgainOnlyIfItIsNeeded(t *testing.T) {
 	}
 }
 
+// With one replica, the learner is a quorum of its own. No call may wait for a timer, unless the pull is slow.
+func TestOwnerPollsLearnerThatEachQuorumNeeds(t *testing.T) {
+	s := newSolo(t, "a")
+	v := s.next(protocol.Switch, "a", "d")
+	v.Replicas = map[string]int{"": 1}
+	s.adopt(v)
+	s.pass(20 * ms)
+	s.ask("put")
+	if !last[*protocol.Prepare](s).IsRepeat {
+		t.Error("the first Prepare does not make the learner pull the key")
+	}
+	op := s.owner.activationOf(s.key).op
+	s.scene.now += ms
+	for range 2 * maxPolls {
+		s.hear("d", &protocol.Promise{Op: op, Key: s.key, Code: protocol.CodeReceiving})
+	}
+	if got := len(take[*protocol.Prepare](s)); got != maxPolls {
+		t.Errorf("got %d repeats without a pause, want %d", got, maxPolls)
+	}
+	s.pass(2 * receivingWait)
+	if got := recipients[*protocol.Prepare](s); got != "d" {
+		t.Errorf("after a pause, got repeats to %q, want d", got)
+	}
+}
+
 // c is silent, and nothing reports that. The learner may take its place, but c may only be slow.
 func TestOwnerAsksLearnerAgainAfterAnUnansweredResend(t *testing.T) {
 	s := switchingOwner(t)

@@ -42,6 +42,9 @@ const (
 	minorityFactor  = 4
 	minMinorityWait = 3 * resendFirst
 	maxMinorityWait = 2000 * ms
+	// maxPolls is how often a request that needs a learner is repeated without a pause. The learner's pull
+	// takes a round trip and a few syncs.
+	maxPolls = 8
 )
 
 // newOp prepares an activation to send a new request to other members. It discards the answers to
@@ -49,6 +52,7 @@ const (
 func (pr *proposer) newOp(a *activation) {
 	clear(a.answers)
 	a.answers = a.answers[:0]
+	a.polls = 0
 	a.began = pr.env.now
 	a.giveUp = a.began + maxMinorityWait
 	pr.renumber(a)
@@ -122,12 +126,16 @@ func (pr *proposer) startProbe(a *activation) {
 }
 
 func (pr *proposer) sendProbe(a *activation) {
-	b := &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.isRepeat(a)}
+	b := pr.probeOf(a)
 	pr.sendToUnacked(a, b)
 	if a.former != "" {
 		pr.cluster.send(a.former, b)
 	}
 	pr.scheduleResend(a)
+}
+
+func (pr *proposer) probeOf(a *activation) *protocol.Probe {
+	return &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.wantsPull(a)}
 }
 
 func (pr *proposer) newEpoch() protocol.Epoch {
@@ -153,7 +161,7 @@ func (pr *proposer) startPrepare(a *activation) {
 }
 
 func (pr *proposer) prepareOf(a *activation) *protocol.Prepare {
-	return &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have}
+	return &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have, IsRepeat: pr.startsWithLearner(a)}
 }
 
 // repeatPrepare asks the replicas that have not promised yet again.
@@ -179,6 +187,15 @@ func (pr *proposer) sendToUnacked(a *activation, b protocol.Body) {
 // isRepeat reports whether the activation's request has been sent before.
 func (pr *proposer) isRepeat(a *activation) bool { return pr.env.now > a.began }
 
+// startsWithLearner reports whether even the first request needs a learner, as with a single replica.
+// It is marked as a repeat, so that the learner pulls the key at once.
+func (pr *proposer) startsWithLearner(a *activation) bool {
+	return pr.cluster.placement.Stage == protocol.Switch && !pr.isRepeat(a) && pr.quorumNeedsLearner(a)
+}
+
+// wantsPull reports whether a learner should pull the key when it gets the activation's request.
+func (pr *proposer) wantsPull(a *activation) bool { return pr.isRepeat(a) || pr.startsWithLearner(a) }
+
 // mustAsk reports whether the activation's request has to be sent to a replica, for the first time or again.
 // A repeat makes a learner pull the key, so it gets one only if the quorum needs it.
 func (pr *proposer) mustAsk(a *activation, id string) bool {
@@ -199,10 +216,24 @@ func (pr *proposer) quorumNeedsLearner(a *activation) bool {
 	return pr.isOverdue(a) || !pr.cluster.quorum(p, W, mayAck)
 }
 
-// retryUnfilled repeats the request soon if it needs a replica that has not filled the key.
+// retryUnfilled repeats the request if it needs a replica that has not filled the key. That replica
+// does not tell when it has, and a timer takes many round trips. So the first repeats go at once.
 func (pr *proposer) retryUnfilled(a *activation) {
-	if pr.quorumNeedsLearner(a) {
+	if !pr.quorumNeedsLearner(a) {
+		return
+	}
+	if a.polls == maxPolls || !pr.isRepeat(a) { // an answer in the same instant is this member's own
 		pr.scheduleRetry(a, receivingWait)
+		return
+	}
+	a.polls++
+	switch a.state {
+	case probing:
+		pr.sendToUnacked(a, pr.probeOf(a))
+	case preparing:
+		pr.repeatPrepare(a)
+	default:
+		pr.sendRound(a)
 	}
 }
 
@@ -246,7 +277,7 @@ func (pr *proposer) sendRounds() {
 func (pr *proposer) sendRoundTo(a *activation, id string) {
 	switch {
 	case !a.round.commit:
-		pr.cluster.send(id, &protocol.Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, IsRepeat: pr.isRepeat(a)})
+		pr.cluster.send(id, &protocol.Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, IsRepeat: pr.wantsPull(a)})
 	case pr.env.now > a.round.began:
 		// The pages may be on their way, even if new replica sets have given the round another number.
 		pr.inquireCommit(a, id)
@@ -255,14 +286,14 @@ func (pr *proposer) sendRoundTo(a *activation, id string) {
 	}
 }
 
-// sendCommit sends the pages of the round in flight to a replica. They never count as a repeat, which would
-// make a learner pull the key although the quorum may not need it.
+// sendCommit sends the pages of the round in flight to a replica. A resend does not count as a repeat,
+// which would make a learner pull the key although the quorum may not need it.
 func (pr *proposer) sendCommit(a *activation, to string) {
 	r := a.round
 	if r.accept == nil || r.accept.Op != a.op {
 		r.accept = &protocol.Accept{
 			Op: a.op, Key: a.slot.id, Stamp: r.stamp, Prev: a.committed,
-			Full: r.full, Pages: r.pages, Removed: r.removed,
+			Full: r.full, Pages: r.pages, Removed: r.removed, IsRepeat: pr.startsWithLearner(a),
 		}
 	}
 	pr.cluster.send(to, r.accept)
