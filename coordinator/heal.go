@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -31,6 +32,10 @@ type repairs struct {
 
 // noteAbort records the time for the members that the last aborted change of p was to remove.
 func (r *repairs) noteAbort(p *membership.Placement) {
+	maps.DeleteFunc(r.abortedAt, func(id string, _ time.Time) bool {
+		_, isListed := p.Member(id)
+		return !isListed
+	})
 	changes := p.Changes()
 	i := slices.IndexFunc(changes, func(ch membership.Change) bool { return ch.Outcome == membership.Aborted })
 	if i < 0 || changes[i].ID == r.aborted {
@@ -119,7 +124,9 @@ func (c *leader) repair(p *membership.Placement, changes []membership.ChangeComm
 			c.submitAutomatic(q)
 			return
 		}
-		if held.Check == "" {
+		// A return is tried with a swap first. If it also fails alone, that is the cause.
+		isSameReturn := len(q.Remove) == 0 && slices.Equal(q.Add, held.Add)
+		if held.Check == "" || isSameReturn {
 			held = membership.HeldBack{Add: q.Add, Remove: q.Remove, Check: cmp.Or(r.Check, "plan"), Why: r.Text}
 		}
 	}

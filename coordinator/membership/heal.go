@@ -43,7 +43,13 @@ func Repairs(p *Placement, isDead func(Member) bool) (out []ChangeCommand) {
 		return nil
 	}
 	if back := idsOf(p.Members, hasReturned); len(back) > 0 && p.Running == nil {
-		out = append(out, automatic(p, back, nil, strings.Join(back, ", ")+" came back"))
+		why := strings.Join(back, ", ") + " came back"
+		// A member inherits the tokens of its substitute only if one change names both.
+		both := automatic(p, back, spareSubstitutes(p, ChangeCommand{Remove: back}), why)
+		if _, steps, _ := Preview(p, both); Inheritances(steps) != nil {
+			out = append(out, both)
+		}
+		out = append(out, automatic(p, back, nil, why))
 	}
 	// Dead members leave together, because each would gain ranges from the others.
 	dead := idsOf(p.Members, func(m Member) bool { return m.State == Active && m.Down && isDead(m) })
