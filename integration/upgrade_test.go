@@ -17,6 +17,8 @@ import (
 	"chainmail/internal/upgrade"
 )
 
+const memberProgram = "./integration/internal/member"
+
 // TestUpgrade replaces the programs of a release's cluster, member by member and under load: by the
 // present one, back to the release, and forward again. Then it finalizes the upgrade. No caller sees
 // an error, nor does a Go client that was built at the release. If the cluster version has risen, the
@@ -24,16 +26,15 @@ import (
 func TestUpgrade(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	const member = "./integration/internal/member"
 	newest := upgrade.Supported().Newest
 	for _, release := range process.Releases {
 		t.Run(release.Version, func(t *testing.T) {
 			source := t.TempDir()
-			if err := release.CheckOutWith(source, "..", member+"/caller"); err != nil {
+			if err := release.CheckOutWith(source, "..", memberProgram+"/caller"); err != nil {
 				t.Fatal(err)
 			}
-			older, caller := build(t, source, member), build(t, source, member+"/caller")
-			t.Run("present", func(t *testing.T) { testUpgrade(t, older, caller, build(t, "..", member), newest) })
+			older, caller := build(t, source, memberProgram), build(t, source, memberProgram+"/caller")
+			t.Run("present", func(t *testing.T) { testUpgrade(t, older, caller, build(t, "..", memberProgram), newest) })
 			// The present code may have no new cluster version, but this program always has one.
 			t.Run("later", func(t *testing.T) { testUpgrade(t, older, caller, buildLater(t), newest+1) })
 		})
@@ -45,17 +46,10 @@ func testUpgrade(t *testing.T, older, caller, newer string, newest int) {
 	c := &actorCluster{startClusterWith(t, older, 3, process.Settings{Store: chainmail.StorePebble}, nil)}
 	released := c.placement().ClusterVersion
 	client := startCaller(c.cluster, caller)
-	restartWith := func(binary string, m *process.Member) {
-		c.must(m.Signal(syscall.SIGTERM))
-		c.awaitExit(m)
-		m.Replace(binary)
-		c.must(m.Start())
-		c.client.SetEndpoints(c.endpoints())
-	}
 	with := func(binary string) func(*process.Member) {
 		return func(m *process.Member) {
 			client.awaitRounds()
-			restartWith(binary, m)
+			c.restartWith(binary, m)
 		}
 	}
 	// The restarts after finalizing read what the new cluster version has stored.
@@ -80,7 +74,7 @@ func testUpgrade(t *testing.T, older, caller, newer string, newest int) {
 	}
 
 	m := c.members[2]
-	restartWith(older, m)
+	c.restartWith(older, m)
 	if newest == released {
 		c.awaitReady(c.members...)
 		return
@@ -93,6 +87,16 @@ func testUpgrade(t *testing.T, older, caller, newer string, newest int) {
 		!advice("start a program that does") {
 		t.Errorf("%s does not say which program to start:\n%s", m.ID, m.Tail(5))
 	}
+}
+
+// restartWith stops a member, and starts it with another program.
+func (c *cluster) restartWith(binary string, m *process.Member) {
+	c.t.Helper()
+	c.must(m.Signal(syscall.SIGTERM))
+	c.awaitExit(m)
+	m.Replace(binary)
+	c.must(m.Start())
+	c.client.SetEndpoints(c.endpoints())
 }
 
 // callerProcess is a process of integration/internal/member/caller.

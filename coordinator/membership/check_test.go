@@ -123,6 +123,9 @@ func consistent(t failer, p membership.Placement) {
 			if _, ok := p.Member(m.ID); !ok {
 				t.Fatalf("%s is in a set and not a member", m.ID)
 			}
+			if slices.ContainsFunc(set, func(o ring.Member) bool { return o.ID != m.ID && o.Seed() == m.Seed() }) {
+				t.Fatalf("%s shares its tokens with another member: %+v", m.ID, set)
+			}
 		}
 	}
 	differ := 0
@@ -135,6 +138,9 @@ func consistent(t failer, p membership.Placement) {
 		if !slices.Contains(p.Base, m) {
 			differ++
 		}
+	}
+	if differ > 1 && isOneStep(p) {
+		differ = 1
 	}
 	stable := p.Stage == membership.StageStable
 	switch {
@@ -169,6 +175,16 @@ func consistent(t failer, p membership.Placement) {
 	serving(t, p)
 }
 
+// isOneStep reports whether an heir takes the place of one member, or members only leave, which
+// those that are down may do together.
+func isOneStep(p membership.Placement) bool {
+	absent := func(set, from []ring.Member) []ring.Member {
+		return slices.DeleteFunc(slices.Clone(set), func(m ring.Member) bool { return slices.Contains(from, m) })
+	}
+	joiners, leavers := absent(p.Next, p.Base), absent(p.Base, p.Next)
+	return len(joiners) == 0 || len(joiners) == 1 && len(leavers) == 1 && joiners[0].Succeeds(leavers[0])
+}
+
 // serving checks the stage switch, in which each write also needs a majority of the next set. No
 // majority may be known to be missing, and every member that gains ranges must be available to
 // fill them.
@@ -177,13 +193,12 @@ func serving(t failer, p membership.Placement) {
 	if p.Stage != membership.StageSwitch {
 		return
 	}
-	base, _ := ring.New(p.Ring, p.Base)
-	next, _ := ring.New(p.Ring, p.Next)
+	base, next, _ := p.Layouts() // nobody gains the keys that stay with a member that is down
 	for _, n := range p.Replicas {
 		if n == membership.Pinned {
 			continue
 		}
-		for arc := range next.Arcs() {
+		for _, arc := range next.Arcs() {
 			was, is := base.Replicas(arc.Hi, n), next.Replicas(arc.Hi, n)
 			if slices.Equal(was, is) {
 				continue

@@ -10,6 +10,7 @@ import (
 
 	"chainmail/coordinator/command"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
 
@@ -21,7 +22,8 @@ func TestRandomCommands(t *testing.T) {
 		l := &log{t: t}
 		l.add(membership.Command{Init: &membership.Init{ClusterID: "c1",
 			Ring: ring.Params{Hash: ring.HashV1, VNodes: 2}, Replicas: rapid.IntRange(1, 4).Draw(t, "replicas"),
-			Founders: rapid.SampledFrom([][]string{nil, {"a"}, {"a", "b", "c"}, {"b", "e"}}).Draw(t, "founders")}})
+			ClusterVersion: rapid.SampledFrom([]int{0, upgrade.InheritedTokens}).Draw(t, "version"),
+			Founders:       rapid.SampledFrom([][]string{nil, {"a"}, {"a", "b", "c"}, {"b", "e"}}).Draw(t, "founders")}})
 		for range rapid.IntRange(1, 60).Draw(t, "entries") {
 			l.add(l.draw())
 		}
@@ -39,7 +41,8 @@ func TestRandomOutagesKeepZones(t *testing.T) {
 			p, r = membership.Apply(p, c)
 			return r
 		}
-		apply(membership.Command{Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: ring.HashV1, VNodes: 2}, Replicas: 3}})
+		apply(membership.Command{Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: ring.HashV1, VNodes: 2}, Replicas: 3,
+			ClusterVersion: rapid.SampledFrom([]int{0, upgrade.InheritedTokens}).Draw(t, "version")}})
 		ids := []string{"a", "b", "c", "d", "e", "f", "g"}
 		for _, id := range ids {
 			zone := rapid.SampledFrom([]string{"w", "x", "y", "z"}).Draw(t, "zone of "+id)
@@ -69,6 +72,59 @@ func TestRandomOutagesKeepZones(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestRandomReplacements replaces members, while they fail and return, and operators and the leader
+// retarget and abort. Few of the logs of TestRandomCommands have enough members for a swap.
+func TestRandomReplacements(t *testing.T) {
+	ids := []string{"a", "b", "c", "d", "e", "f", "g", "a#2"} // the last is also a seed of a
+	rapid.Check(t, func(t *rapid.T) {
+		l := &log{t: t, isLight: true}
+		l.add(membership.Command{Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: ring.HashV1, VNodes: 2},
+			Replicas: rapid.IntRange(1, 3).Draw(t, "replicas"), ClusterVersion: upgrade.InheritedTokens}})
+		for _, id := range ids {
+			l.add(membership.Command{Register: &membership.Register{Member: membership.Member{ID: id, Incarnation: 1,
+				Address: id + ":1", Weight: 1, Zone: rapid.SampledFrom([]string{"x", "x", "y"}).Draw(t, "zone")}}})
+		}
+		l.add(membership.Command{Change: &membership.ChangeCommand{Add: ids[:5]}})
+		l.add(membership.Command{Report: []membership.Report{{Member: "a", Incarnation: 1, What: membership.Single}}})
+		for range rapid.IntRange(10, 40).Draw(t, "entries") {
+			l.disturbReplacements(ids)
+			if ch := l.p.Running; ch != nil && ch.StepDone >= ch.Steps {
+				t.Fatalf("got step %d of %d: %s", ch.StepDone+1, ch.Steps, &l.p)
+			}
+		}
+		l.finish()
+		l.replay()
+	})
+}
+
+// disturbReplacements adds the entries of one random event.
+func (l *log) disturbReplacements(ids []string) {
+	switch rapid.IntRange(0, 9).Draw(l.t, "event") {
+	case 0, 1:
+		members := rapid.SliceOfNDistinct(rapid.SampledFrom(ids), 4, 6, rapid.ID).Draw(l.t, "target")
+		l.add(membership.Command{Change: &membership.ChangeCommand{Members: members, Retarget: true, Accept: membership.WarningsExcept()}})
+	case 2, 3:
+		m, _ := l.p.Member(rapid.SampledFrom(ids).Draw(l.t, "fails or returns"))
+		l.add(membership.Command{Mark: &membership.Mark{Member: m.ID, Incarnation: 1, Down: !m.Down}})
+	case 4:
+		l.add(membership.Command{Abort: &membership.ChangeRef{}})
+	case 5:
+		isDead := func(membership.Member) bool { return true }
+		if c, ok := membership.Rollback(&l.p, isDead); ok {
+			l.add(membership.Command{Change: &c})
+		} else if repairs := membership.Repairs(&l.p, isDead); len(repairs) > 0 {
+			l.add(membership.Command{Change: &repairs[0]})
+		}
+	default: // the stage ends, if it can
+		for _, w := range membership.Waiting(&l.p) {
+			if !w.Down && w.What != 0 {
+				l.add(membership.Command{Report: []membership.Report{{Member: w.Member, Incarnation: 1, StageBegan: l.p.StageBegan, What: w.What}}})
+			}
+		}
+		l.add(membership.Command{Advance: &membership.Advance{Version: l.p.Version, Stage: l.p.Stage}})
+	}
 }
 
 // checkZonesKept fails if an automatic change has emptied a zone, unless its target is the wanted ring.
@@ -107,6 +163,8 @@ type log struct {
 	p       membership.Placement
 	entries [][]byte
 	ids     []string // changes that have been started
+	// isLight leaves out the checks of step that copy each placement. They take most of the time.
+	isLight bool
 }
 
 func (l *log) add(c membership.Command) membership.Result {
@@ -118,6 +176,12 @@ func (l *log) add(c membership.Command) membership.Result {
 	l.entries = append(l.entries, b)
 	if c, err = command.Decode(b); err != nil {
 		l.t.Fatalf("decode: %v", err)
+	}
+	if l.isLight {
+		next, r := membership.Apply(l.p, c)
+		consistent(l.t, next)
+		l.p = next
+		return r
 	}
 	running := l.p.Running
 	next, r := step(l.t, l.p, c)

@@ -267,6 +267,9 @@ func (s *story) show() string {
 	fmt.Fprintf(&b, "%s, revision %d\n", &s.p, s.p.Revision)
 	for _, m := range s.p.Members {
 		fmt.Fprintf(&b, "%s incarnation %x at %s is %s", m.ID, m.Incarnation, m.Address, m.StateText())
+		if i := slices.IndexFunc(s.p.Target, func(x ring.Member) bool { return x.ID == m.ID && x.TokenSeed != "" }); i >= 0 {
+			fmt.Fprintf(&b, ", tokens %s", s.p.Target[i].TokenSeed)
+		}
 		if m.Start > 0 {
 			fmt.Fprintf(&b, ", start %x, marked at revision %d", m.Start, m.Marked)
 		}
@@ -353,7 +356,8 @@ func (s *story) heal() string {
 // found forms a cluster with its first members on the ring.
 func (s *story) found() string {
 	s.apply(membership.Command{Init: &membership.Init{ClusterID: "c1",
-		Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: int(s.number("replicas", 3))}})
+		Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: int(s.number("replicas", 3)),
+		ClusterVersion: int(s.number("version", 0))}})
 	zones := append(s.list("zones"), make([]string, len(s.list("members")))...)
 	for i, id := range s.list("members") {
 		s.apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: id, Zone: zones[i],

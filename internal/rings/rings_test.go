@@ -15,6 +15,7 @@ func TestOnlyEqualRingsAreShared(t *testing.T) {
 	for _, p := range []ring.Params{{Hash: ring.HashV1, VNodes: 1}, {Hash: ring.HashV1, VNodes: 2}} {
 		for _, m := range []ring.Member{
 			{ID: "ab", Weight: 1}, {ID: "a", Zone: "b", Weight: 1}, {ID: "a", Weight: 1}, {ID: "a", Weight: 2},
+			{ID: "a", Weight: 1, TokenSeed: "b"},
 		} {
 			r, err := Get(p, []ring.Member{m})
 			if err != nil || slices.Contains(all, r) {
