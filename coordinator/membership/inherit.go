@@ -8,13 +8,10 @@ import (
 	"chainmail/ring"
 )
 
-// assignTokens sets the seeds of a sorted target. Members of Base keep their tokens. A new member
-// inherits those of a leaver with its zone and weight, if that saves copies. Any other gets tokens
-// that no member has.
-//
-// The seeds of a change that is being replaced are only a preference. Its leavers may stay now, and
-// two members of a ring must not share their tokens.
-func (p *Placement) assignTokens(target []ring.Member) {
+// assignTokens sets the seeds of the sorted target of c. Members of Base keep their tokens. A new
+// member inherits those of a leaver with its zone and weight, if that saves copies. Any other gets
+// tokens that no member has.
+func (p *Placement) assignTokens(target []ring.Member, c ChangeCommand) {
 	if p.Cluster() < upgrade.InheritedTokens {
 		return
 	}
@@ -36,28 +33,42 @@ func (p *Placement) assignTokens(target []ring.Member) {
 	leavers := slices.Concat(dead, live)
 	var unpaired []*ring.Member
 	for i, m := range target {
-		// An heir of the replaced change stays one, because it may have most of its copies.
-		if k := slices.IndexFunc(leavers, m.Succeeds); k >= 0 {
-			leavers = slices.Delete(leavers, k, k+1)
-		} else if !In(p.Base, m.ID) {
+		if !In(p.Base, m.ID) {
 			unpaired = append(unpaired, &target[i])
 		}
 	}
+	pair := func(prefers func(m, old ring.Member) bool) {
+		unpaired = slices.DeleteFunc(unpaired, func(m *ring.Member) bool {
+			fits := func(old ring.Member) bool { return old.Zone == m.Zone && old.Weight == m.Weight && prefers(*m, old) }
+			k := slices.IndexFunc(leavers, fits)
+			if k >= 0 {
+				setSeed(m, leavers[k].Seed())
+				leavers = slices.Delete(leavers, k, k+1)
+			}
+			return k >= 0
+		})
+	}
+	// An heir of the change that c replaces keeps its leaver, because it may have most of its copies.
+	pair(ring.Member.Succeeds)
+	if len(c.Add) == len(c.Remove) { // as from --replace OLD=NEW
+		pair(func(m, old ring.Member) bool { return slices.Index(c.Add, m.ID) == slices.Index(c.Remove, old.ID) })
+	}
+	pair(func(_, _ ring.Member) bool { return true })
 	for _, m := range unpaired {
 		seed := m.ID
 		for n := 2; isTaken[seed]; n++ { // it returns, and its heir has its tokens
 			seed = fmt.Sprintf("%s#%d", m.ID, n)
 		}
-		fits := func(old ring.Member) bool { return old.Zone == m.Zone && old.Weight == m.Weight }
-		if k := slices.IndexFunc(leavers, fits); k >= 0 {
-			seed = leavers[k].Seed()
-			leavers = slices.Delete(leavers, k, k+1)
-		}
 		isTaken[seed] = true
-		m.TokenSeed = seed
-		if seed == m.ID {
-			m.TokenSeed = ""
-		}
+		setSeed(m, seed)
+	}
+}
+
+// setSeed stores a seed in its only form, so that members with the same tokens are equal.
+func setSeed(m *ring.Member, seed string) {
+	m.TokenSeed = seed
+	if seed == m.ID {
+		m.TokenSeed = ""
 	}
 }
 

@@ -111,7 +111,7 @@ func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 			"keep or add a member without it", SetString(out))
 	}
 	slices.SortFunc(out, func(a, b ring.Member) int { return cmp.Compare(a.ID, b.ID) })
-	p.assignTokens(out)
+	p.assignTokens(out, c)
 	return out, Result{}
 }
 
