@@ -135,7 +135,7 @@ func TestRateDoesNotPunish(t *testing.T) {
 			s.pass(1000 * ms)
 		}
 		if b.receiver.taken == 0 || !b.receiver.mayPull() {
-			t.Errorf("%s: after %d copies, b has a credit of %.0f bytes", name, b.receiver.taken, b.receiver.credit.bytes)
+			t.Errorf("%s: after %d copies, b may pull: %t", name, b.receiver.taken, b.receiver.mayPull())
 		}
 	}
 }

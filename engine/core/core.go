@@ -59,7 +59,7 @@ func newCore(e *env, store *copies) *Core {
 	c.parked = &parked{env: e, cluster: view}
 	c.handover = newHandover(e, view, store)
 	c.receiver = newReceiver(e, view, store, c.handover)
-	c.source = &source{env: e, cluster: view, copies: store, receiver: c.receiver, credit: credit{env: e, surplus: &e.total.sent}}
+	c.source = &source{env: e, cluster: view, copies: store, receiver: c.receiver, credit: credit{env: e, limiter: &e.total.sent}}
 	c.callers = newCallers(e, view)
 	c.owner = newOwner(e, view, store, c.callers, c.handover)
 	pins := &pinGate{env: e, cluster: view, copies: store, usedAt: map[string]protocol.Time{}}
@@ -70,6 +70,7 @@ func newCore(e *env, store *copies) *Core {
 		env: e, cluster: view, copies: store,
 		receiver: c.receiver, handover: c.handover, owner: c.owner, replica: c.replica, expiry: c.expiry,
 		comparison: rangeComparison{env: e, cluster: view, copies: store, receiver: c.receiver, handover: c.handover},
+		asked:      askedPages{env: e, cluster: view},
 	}
 	c.tombstoneGC = &tombstoneGC{env: e, cluster: view, copies: store, replica: c.replica, handover: c.handover}
 	c.scrub = newScrub(e, store)

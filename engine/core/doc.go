@@ -46,7 +46,7 @@
 //	fetch                       gets the states that have changed since the bulk copy
 //	single                      pulls a key for which a call waits
 //	sweep, compare, expedite    finds the copies that other members lack, or that are no longer needed
-//	offer, offerstream          pushes those copies
+//	offer, offerstream, asked   pushes those copies, each from one member
 //	sums, assignment, arcs      range digests of the local copies; the ranges and replica sets of a member
 //	request, pipeline           requests in flight, and their window
 //	ratelimit                   the limit on the bytes of transfers

@@ -142,13 +142,26 @@ func TestCorruptOfferIsAskedForAgain(t *testing.T) {
 	}
 }
 
-func TestRepairThatIsBehindHasTheKeyRewritten(t *testing.T) {
-	s := stableSolo(t, "b")
-	s.hold(stored(s.key, metaOfB(5, 1)))
-	s.handover.startRepair(s.copies.slot(s.key), nil)
-	s.hear("c", &protocol.Offered{Answers: []protocol.OfferAnswer{{Key: s.key, Offer: s.meta().Stamp, Stamp: metaOfB(5, 2).Stamp}}})
-	if got := last[*protocol.Ask](s).Method; got != protocol.TouchMethod {
-		t.Errorf("got the method %s, want %s", got, protocol.TouchMethod)
+func TestSenderOfAnOlderStateIsRepaired(t *testing.T) {
+	for _, c := range []struct {
+		name, from string
+		seq        uint64
+		quietFor   protocol.Time
+		want       string
+	}{
+		{"a replica", "c", 1, repairDelay, "ac"},
+		{"a replica that is not behind", "c", 2, repairDelay, ""},
+		{"a former replica", "d", 1, repairDelay, ""},
+		{"a commit may have overtaken the offer", "c", 1, 0, ""},
+	} {
+		s := stableSolo(t, "b")
+		s.hold(stored(s.key, metaOfB(5, 2)))
+		s.pass(c.quietFor)
+		s.hear(c.from, &protocol.Offer{Entries: []protocol.SentCopy{{Key: s.key, Meta: metaOfB(5, c.seq)}}})
+		s.pass(20 * ms)
+		if got := recipients[*protocol.Offer](s); got != c.want {
+			t.Errorf("%s: got offers to %q, want %q", c.name, got, c.want)
+		}
 	}
 }
 

@@ -99,10 +99,7 @@ func (r *receiver) roundWindow(b *bulkCopy) int {
 	// The queue of transfers drops what exceeds its account, of which two senders can use two thirds.
 	queueBytes := r.env.perShard(r.env.total.Transfers.Limit() / 3 * 2)
 	bytes := min(b.window.size(), r.env.cfg.Sizes.maxBulkAnswerBytes(), queueBytes)
-	if rate := r.rateLimit(); rate > 0 {
-		bytes = min(bytes, r.env.perShard(int(float64(rate)*maxRoundSeconds)))
-	}
-	return bytes
+	return r.env.limitToRate(bytes, r.rateLimit())
 }
 
 // rankSources returns a positive rank for each source that may answer. The best one has the highest. Those

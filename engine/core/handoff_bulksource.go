@@ -51,7 +51,7 @@ func (src *source) answerWaiting() {
 	if !src.cluster.registered() {
 		return
 	}
-	// Earn credit even if no pull waits, so that an idle shard passes it on to the others.
+	// Earn credit even if no pull waits, so that a Fetch is charged by the present limit.
 	hasCredit := src.credit.earn(src.cluster.placement.Rate)
 	if !hasCredit || len(src.waiting) == 0 {
 		return

@@ -168,6 +168,7 @@ func (r *receiver) fetchPending(f *session) {
 	ask := map[string][]protocol.Key{}  // by source, the keys for its next Fetch
 	lost := map[string][]protocol.Key{} // by lost source, the keys that were to be fetched from it
 	lostSources := r.lostSources()
+	hasCredit := r.mayPull()
 	for n := min(f.pendingFetches.len(), r.env.cfg.Sizes.Walk*lookupsPerVisit); n > 0; n-- {
 		s := f.pendingFetches.pop()
 		if !s.hasPendingFetch() { // the state has arrived, or its source was given up
@@ -180,12 +181,12 @@ func (r *receiver) fetchPending(f *session) {
 				lost[from] = append(lost[from], s.id)
 			}
 		}
-		if r.fetching(f, s) || r.cluster.isFull(r.env.cfg.Self) { // a full disk has no room for the state
+		if !hasCredit || r.fetching(f, s) || r.cluster.isFull(r.env.cfg.Self) { // a full disk has no room for the state
 			continue
 		}
 		for from := range s.want.newest() {
 			src := f.sources[from]
-			if src == nil || lost[from] != nil || r.env.now < src.notBefore || !src.fetches.hasCapacity(r.cluster) {
+			if src == nil || lost[from] != nil || !r.mayFetchFrom(src) {
 				continue
 			}
 			ask[from] = append(ask[from], s.id)
@@ -204,6 +205,12 @@ func (r *receiver) fetchPending(f *session) {
 	for _, id := range sortedKeys(lost) {
 		r.discardIfVanished(id, lost[id], nil)
 	}
+}
+
+// mayFetchFrom reports whether a source may get another Fetch now.
+func (r *receiver) mayFetchFrom(src *sourceState) bool {
+	readyAt := max(src.notBefore, r.cluster.paidAt(r.cluster.peer(src.id).fetchDebt))
+	return r.env.now >= readyAt && src.fetches.hasCapacity(r.cluster)
 }
 
 // sendFetch asks src for the whole copies of some keys.
@@ -238,6 +245,7 @@ func (r *receiver) fetched(m *protocol.Message, b *protocol.Fetched) {
 		}
 		src.copyBytes = sizeOfCopies(b.Entries) / max(len(b.Entries), 1)
 		r.credit.charge(b.Entries)
+		r.cluster.peer(m.From).fetchDebt = peerDebt{bytes: b.Debt, at: r.env.now}
 		if r.mergeCopies(f, m.From, b.Entries) {
 			// The source has lost any state that it has neither sent nor left for the next Fetch.
 			r.discardIfVanished(m.From, keys, b.Rest)

@@ -195,6 +195,17 @@ func (h *handover) startRepairAfter(s *slot, op uint64) {
 	}
 }
 
+// repairSender handles an offer of an older state than the local one. If its sender is a replica, then that
+// has missed a commit, and so may others.
+func (h *handover) repairSender(s *slot, from string) {
+	p := h.cluster.place(s)
+	// Commits overtake the offers of a busy key. Its replicas would answer each other's offers without end.
+	isQuiet := h.env.now-h.copies.changedAt(s) >= repairDelay
+	if isQuiet && s.offer == nil && slices.Contains(union(p.base, p.joint), from) {
+		h.startRepair(s, nil)
+	}
+}
+
 // mayOvertakeCommit reports whether the pages of a large copy may still be on their way to a member.
 // Offers have another lane than commits, so that member may ask for them meanwhile.
 func (h *handover) mayOvertakeCommit(o *offer, to string) bool {
@@ -374,6 +385,11 @@ func (h *handover) abandon(s *slot) {
 // ignores answers about a stamp other than the one currently offered.
 func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 	h.acceptOffered(m.From, b)
+	peer := h.cluster.peer(m.From)
+	peer.pushDebt = peerDebt{bytes: b.Debt, at: h.env.now}
+	// While a member makes progress, the other offers that wait for it do not count as stalled. Nor do they
+	// while its rate limit holds them back.
+	progressAt := h.cluster.paidAt(peer.pushDebt)
 	for _, a := range b.Answers {
 		s := h.copies.cached(a.Key)
 		if s == nil || s.offer == nil {
@@ -391,29 +407,23 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 		// later.
 		switch a.Code {
 		case protocol.CodeOK:
-			// A repair may find that this member is the one that is behind. A rewrite fixes that,
-			// but it would never reach a member that has only an early copy. Nor could a full
-			// disk store it, so the owner would rewrite the key after each answer. The others repair
-			// this member when it has space again.
-			if s.stamp.Less(a.Stamp) && h.cluster.place(s).counts && !h.cluster.isFull(h.env.cfg.Self) {
-				h.touchOwner(s)
-				continue
-			}
 			if !slices.Contains(s.offer.acked, m.From) {
 				s.offer.acked = append(s.offer.acked, m.From)
 			}
-			// While a member makes progress, the other offers that wait for it do not count as stalled.
-			h.cluster.peer(m.From).tookCopyAt = h.env.now
+			peer.tookCopyAt = progressAt
 			h.completeIfAcked(s)
 		case protocol.CodeNeedFull:
-			h.cluster.peer(m.From).tookCopyAt = h.env.now
+			peer.tookCopyAt = progressAt
 			if !h.mayOvertakeCommit(s.offer, m.From) { // otherwise it asks again after the next offer
 				h.queueOffer(m.From, s.offer, withPages)
 			}
 		case protocol.CodeRefused:
 			// The member has promised a higher epoch, so it takes the state only from a newer
-			// write.
-			h.touchOwner(s)
+			// write. That sends the state to all replicas, so it counts against the rate limit.
+			if h.cluster.mayPush(m.From) {
+				peer.pushed.chargeBytes(s.summary.Bytes)
+				h.touchOwner(s)
+			}
 		}
 	}
 	if h.streams[m.From] != nil {

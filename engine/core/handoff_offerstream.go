@@ -74,7 +74,8 @@ func (h *handover) flush() {
 	}
 }
 
-// flushStream sends a member the copies that are queued for it, as far as its window allows.
+// flushStream sends a member the copies that are queued for it, as far as its window and the rate
+// limit allow.
 func (h *handover) flushStream(to string) {
 	stream := h.streams[to]
 	lost := stream.inFlight.takeLost(h.cluster)
@@ -90,10 +91,10 @@ func (h *handover) flushStream(to string) {
 			}
 		}
 	}
-	for stream.len() > 0 && stream.inFlight.hasCapacity(h.cluster) {
+	for stream.len() > 0 && stream.inFlight.hasCapacity(h.cluster) && h.cluster.mayPush(to) {
 		h.sendBatch(stream, to)
 	}
-	if stream.inFlight.isEmpty() {
+	if stream.inFlight.isEmpty() && stream.len() == 0 {
 		delete(h.streams, to)
 	}
 }
@@ -101,7 +102,7 @@ func (h *handover) flushStream(to string) {
 // sendBatch sends a member one Offer with the next copies of its stream, unless all of those are obsolete.
 func (h *handover) sendBatch(stream *offerStream, to string) {
 	sizes := &h.env.cfg.Sizes
-	maxBytes := min(stream.window.size(), sizes.OfferBytes)
+	maxBytes := h.env.limitToRate(min(stream.window.size(), sizes.OfferBytes), h.cluster.placement.Rate)
 	var entries []protocol.SentCopy
 	var batch offerBatch
 	for stream.len() > 0 && len(entries) < sizes.OfferEntries && batch.bytes < maxBytes {
@@ -119,6 +120,7 @@ func (h *handover) sendBatch(stream *offerStream, to string) {
 		delete(o.queued, to)
 	}
 	if len(entries) > 0 {
+		h.cluster.peer(to).pushed.chargeBytes(batch.bytes)
 		h.cluster.send(to, &protocol.Offer{Seq: stream.inFlight.begin(h.cluster, to, batch.bytes, batch), Entries: entries})
 	}
 }

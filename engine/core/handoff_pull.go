@@ -35,7 +35,7 @@ type receiver struct {
 func newReceiver(e *env, view *cluster, store *copies, h *handover) *receiver {
 	return &receiver{
 		env: e, cluster: view, copies: store, handover: h, filledStep: store.readMark(filledMark).Version,
-		cleanStep: store.readMark(cleanMark).Version, credit: credit{env: e, surplus: &e.total.received},
+		cleanStep: store.readMark(cleanMark).Version, credit: credit{env: e, limiter: &e.total.received},
 	}
 }
 
@@ -129,7 +129,7 @@ func (r *receiver) tick() {
 	if r.cluster.placement == nil {
 		return
 	}
-	r.credit.earn(r.rateLimit()) // an idle shard passes its credit on
+	r.credit.earn(r.rateLimit()) // answers are charged by the present limit
 	r.advance(&r.step)
 	r.advance(&r.refill)
 	if r.spoolingFill() == nil {

@@ -7,72 +7,128 @@ import (
 	"chainmail/engine/protocol"
 )
 
-// rateBurst is the burst size of the transfer rate limit, in bytes, for all shards together.
-const rateBurst = 1 << 20
+// One rate limit applies to the copies that a member sends, and to those that it receives. The member that
+// begins a transfer waits for its own limit. It learns of the other member's limit from the answers, which
+// report a protocol.Debt.
+//
+//	transfer                    begun by       waits for the sender   waits for the receiver
+//	bulk copy                   the receiver   source.answerWaiting   receiver.mayPull
+//	fetch                       the receiver   Fetched.Debt           receiver.mayPull
+//	offer                       the sender     cluster.mayPush        Offered.Debt
+//	whole state after a delta   the sender     cluster.mayPush        Accepted.Debt
+//
+// What a call waits for is exempt: commits, promises, and pulls of single keys.
 
-// throttledBytesPerSecond limits the rate of pulls while the store's compactions are behind. It is
-// not zero, because the writes of callers alone may keep a store behind.
-const throttledBytesPerSecond = 1 << 20
+const (
+	// rateBurst is the burst size of the rate limit in bytes, unless a second of the rate is less.
+	rateBurst = 1 << 20
+	// tickSeconds of the rate are added to the burst, to cover the time until the next tick.
+	tickSeconds = 0.1
+	// throttledBytesPerSecond limits the rate of pulls while the store's compactions are behind. It is
+	// not zero, because the writes of callers alone may keep a store behind.
+	throttledBytesPerSecond = 1 << 20
+)
 
-// credit is a shard's token bucket for the transfer rate limit in one direction: how many bytes it
-// may transfer now. It goes negative after a large response. Each shard's bucket fills at an equal
-// fraction of the rate, so no shard can starve another.
+// rateLimiter is the token bucket of a member's transfers in one direction. All shards share it. The
+// size of a message is often known only afterwards, so the bucket goes into debt.
+type rateLimiter struct {
+	mu            sync.Mutex
+	earned, spent float64 // bytes since the start
+	earnedAt      protocol.Time
+}
+
+// credit is the account of one transfer at a rateLimiter. After each message, the transfer waits until
+// the debt of that moment is paid. So transfers take turns, and one alone can use the whole rate.
 type credit struct {
 	env     *env
-	surplus *surplus
-	bytes   float64
-	earned  protocol.Time
-	isOn    bool // there was a limit at the last call of earn
+	limiter *rateLimiter
+	dueAt   float64 // the transfer may go on when the limiter has earned this much
+	isOn    bool    // there was a limit at the last call of earn
 }
 
-// surplus pools the transfer rate that a member's shards leave unused. Shards that have overdrawn
-// their token buckets draw on it, so that a few large keys can still use the member's whole rate.
-type surplus struct {
-	mu    sync.Mutex
-	bytes float64
-}
-
-// surplusSeconds caps how much unused transfer rate the shards may pool, in seconds' worth of the
-// rate. It must be enough to cover the time until the next tick.
-const surplusSeconds = 0.1
-
-// earn refills the token bucket for the time since the last call, and reports whether the rate
-// limit lets a transfer begin. Overflow goes to the pool that the shards share, and debt is paid
-// off from that pool. A rate of 0 is no limit.
+// earn refills the token bucket, and reports whether the rate limit lets the transfer go on. A rate of 0
+// is no limit.
 func (c *credit) earn(bytesPerSecond int64) bool {
-	c.isOn = bytesPerSecond > 0
-	if !c.isOn {
+	if bytesPerSecond <= 0 {
 		c.forgive()
+		c.isOn = false
 		return true
 	}
+	c.isOn = true
 	rate := float64(bytesPerSecond)
-	seconds := float64(c.env.now-c.earned) / 1e9
-	c.earned = c.env.now
-	balance := c.bytes + seconds*rate/float64(c.env.shards)
-
-	pool := c.surplus
-	pool.mu.Lock()
-	defer pool.mu.Unlock()
-	pool.bytes = min(pool.bytes, rate*surplusSeconds)
-	if balance < 0 {
-		c.bytes = min(balance+pool.bytes, 0) // take no more from the pool than the debt
-	} else {
-		c.bytes = min(balance, float64(c.env.perShard(rateBurst)))
+	l := c.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if elapsed := c.env.now - l.earnedAt; elapsed > 0 { // another shard may be ahead
+		burst := min(rate, rateBurst) + rate*tickSeconds
+		l.earned = min(l.earned+float64(elapsed)/1e9*rate, l.spent+burst)
+		l.earnedAt = c.env.now
 	}
-	pool.bytes += balance - c.bytes
-	return c.bytes >= 0
+	return l.earned >= c.dueAt
 }
 
 // forgive cancels the token bucket's debt, so that earlier transfers do not delay the next one.
-func (c *credit) forgive() { c.bytes = max(c.bytes, 0) }
+func (c *credit) forgive() {
+	if !c.isOn {
+		return
+	}
+	l := c.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.earned = max(l.earned, l.spent)
+}
 
 // charge counts the size of transferred copies against the rate limit. It is not called for pulls
 // of single keys, which callers wait for. Those bypass the rate limit, so they could otherwise use
 // up all credit and stall the fill.
-func (c *credit) charge(entries []protocol.SentCopy) {
-	if c.isOn {
-		c.bytes -= float64(sizeOfCopies(entries))
+func (c *credit) charge(entries []protocol.SentCopy) protocol.Debt {
+	return c.chargeBytes(sizeOfCopies(entries))
+}
+
+// chargeBytes counts bytes against the rate limit, and returns the member's debt.
+func (c *credit) chargeBytes(bytes int) protocol.Debt {
+	if !c.isOn {
+		return 0
 	}
+	l := c.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.spent += float64(bytes)
+	c.dueAt = l.spent
+	return protocol.Debt(max(l.spent-l.earned, 0))
+}
+
+// peerDebt is the debt that another member has reported, and the time of that report.
+type peerDebt struct {
+	bytes protocol.Debt
+	at    protocol.Time
+}
+
+// paidAt returns when a member has paid a debt. It uses the present rate, so that a higher limit takes
+// effect at once.
+func (c *cluster) paidAt(d peerDebt) protocol.Time {
+	if rate := c.placement.Rate; rate > 0 {
+		return d.at + protocol.Time(float64(d.bytes)/float64(rate)*1e9)
+	}
+	return d.at
+}
+
+// mayPush reports whether the rate limits of both members let this one send copies to another one that has
+// not pulled them. If so, the caller must charge them to peer.pushed.
+func (c *cluster) mayPush(to string) bool {
+	p := c.peer(to)
+	return p.pushed.earn(c.placement.Rate) && c.env.now >= c.paidAt(p.pushDebt)
+}
+
+// chargePush counts the bytes that another member has pushed to this one, and returns the debt to report.
+func (r *receiver) chargePush(bytes int) protocol.Debt {
+	if r.cluster.placement.Rate <= 0 {
+		return 0 // the sender would not wait for the throttle, so its copies would starve the pulls
+	}
+	// The sender waits, so this member needs no account for it.
+	pushes := credit{env: r.env, limiter: r.credit.limiter}
+	pushes.earn(r.rateLimit())
+	return pushes.chargeBytes(bytes)
 }
 
 // rateLimit returns the limit for pulls in bytes per second, or 0 if there is none.
@@ -86,3 +142,11 @@ func (r *receiver) rateLimit() int64 {
 
 // mayPull reports whether the transfer rate allows another pull now.
 func (r *receiver) mayPull() bool { return r.credit.earn(r.rateLimit()) }
+
+// limitToRate returns how many of the given bytes one message or round of a shard may have under a rate limit.
+func (e *env) limitToRate(bytes int, bytesPerSecond int64) int {
+	if bytesPerSecond > 0 {
+		return min(bytes, e.perShard(int(float64(bytesPerSecond)*maxRoundSeconds)))
+	}
+	return bytes
+}

@@ -128,7 +128,7 @@ func TestLossCheckSparesPullThatWaitsForTheRateLimit(t *testing.T) {
 	v.Rate = 1
 	s.adopt(v)
 	s.pass(20 * ms)
-	s.source.credit.bytes = -1 << 20
+	s.source.credit.chargeBytes(1 << 20)
 	s.hear("d", &protocol.CopyRanges{PullID: pullID(protocol.PullCopy, v.StepBegan, 6)})
 	s.hear("d", &protocol.CopyRanges{PullID: pullID(protocol.PullCopy, v.StepBegan, 7)}) // d has given up the first
 	s.hear("d", &protocol.CopyRanges{PullID: pullID(protocol.PullRefill, 4, 8)})
@@ -325,7 +325,7 @@ func TestComparisonDoesNotWaitForEarlyCopies(t *testing.T) {
 	s.drop = func(m protocol.Message) bool {
 		if m.From == "a" && m.Body.Kind() == protocol.KindCopyRanges && a.phaseOf(&a.step) == copyingEarly {
 			isLimited = true
-			s.cores[m.To].source.credit.bytes = -30 << 20
+			s.cores[m.To].source.credit.chargeBytes(30 << 20)
 		}
 		return false
 	}
@@ -413,11 +413,11 @@ func TestOnlyThrottledTicksAnswerWaitingPulls(t *testing.T) {
 	v.Rate = 1 << 20
 	s.adopt(v)
 	s.pass(20 * ms)
-	s.source.credit.bytes = -1000
+	s.source.credit.chargeBytes(2 << 20)
 	for _, from := range []string{"d", "e"} {
 		s.hear(from, &protocol.CopyRanges{PullID: pullID(protocol.PullCopy, v.StepBegan, 6)})
 	}
-	s.source.credit.bytes = 1000
+	s.source.credit.forgive()
 	for i, want := range []string{"", "de"} {
 		s.step(&Tick{Busy: i == 0})
 		if got := recipients[*protocol.RangesCopied](s); got != want {

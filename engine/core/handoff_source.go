@@ -176,6 +176,6 @@ func (src *source) fetch(m *protocol.Message, b *protocol.Fetch) {
 			ans.Entries = append(ans.Entries, e)
 		}
 	}
-	src.credit.charge(ans.Entries)
+	ans.Debt = src.credit.charge(ans.Entries)
 	src.cluster.send(m.From, ans)
 }

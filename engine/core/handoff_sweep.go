@@ -54,6 +54,7 @@ type sweep struct {
 
 	background, due, expired, pending pass
 	expediter                         expediter
+	asked                             askedPages
 
 	// The scan of the copies:
 	comparison       rangeComparison
@@ -137,6 +138,7 @@ func (w *sweep) tickCopies() {
 	w.expediter.tick(w.handover)
 	w.handover.reoffer()
 	w.handover.flush()
+	w.asked.prune()
 }
 
 // compare does the next part of the comparison, and reports whether its results are ready for the scan.
@@ -335,7 +337,7 @@ func (w *sweep) sweepCopy(e *protocol.Entry, p *location, r *comparedRange) {
 // offered handles an Offer of copies that another member hands over or repairs. Like a write, a
 // copy is installed only if it is newer than the local one and its epoch is not below the promise.
 func (w *sweep) offered(m *protocol.Message, b *protocol.Offer) {
-	ans := &protocol.Offered{Seq: b.Seq, Delay: m.Delay}
+	ans := &protocol.Offered{Seq: b.Seq, Delay: m.Delay, Debt: w.receiver.chargePush(sizeOfCopies(b.Entries))}
 	w.copies.prefetch(b.Entries)
 	for _, e := range b.Entries {
 		s := w.copies.slot(e.Key)
@@ -351,13 +353,20 @@ func (w *sweep) offered(m *protocol.Message, b *protocol.Offer) {
 				a.Code = protocol.CodeRefused
 			case !e.Has || !protocol.SoundPages(e.Pages):
 				// The first offer has no pages. Corrupt ones are asked for again.
-				a.Code = protocol.CodeNeedFull
+				a.Code = w.asked.ask(e.Key, advertisement{from: m.From, stamp: e.Meta.Stamp})
 			default:
 				w.copies.install(s, e.Meta.Stamp.Epoch, e.Meta.Stamp, protocol.ClonePages(e.Pages))
+				delete(w.asked.byKey, e.Key)
 				if s.summary.Background {
 					w.background.again = 0 // this member may own the key, and must then start it soon
 				}
 			}
+		}
+		if e.Has || a.Code == protocol.CodeNeedFull {
+			w.asked.noteProgress(m.From, ans.Debt)
+		}
+		if a.Code == protocol.CodeOK && e.Meta.Stamp.Less(s.stamp) {
+			w.handover.repairSender(s, m.From)
 		}
 		a.Stamp = s.stamp
 		w.copies.unloadLarge(s)

@@ -62,13 +62,13 @@ func (pr *proposer) inquireCommit(a *activation, to string) {
 	pr.cluster.send(to, b)
 }
 
-// resendCommit sends the pages that a replica lacks according to its answer to the inquiry op.
-func (pr *proposer) resendCommit(a *activation, to string, op uint64) {
-	pr.closeInquiry(a, op)
+// resendCommit sends the pages that a replica lacks according to its answer to an inquiry.
+func (pr *proposer) resendCommit(a *activation, to string, b *protocol.Accepted) {
+	pr.closeInquiry(a, b.Op)
 	if a.round != nil && !a.hasSentWhole(to) {
 		pr.sendCommit(a, to)
 	} else {
-		pr.sendWhole(a, to)
+		pr.sendWhole(a, to, b.Debt)
 	}
 }
 

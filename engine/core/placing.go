@@ -170,12 +170,16 @@ type peer struct {
 	answeredOp   uint64        // the highest operation of a round that it has answered without asking for pages
 	tookCopyAt   protocol.Time // when it last acknowledged an offered copy, or asked for its pages
 	handedOverAt uint64        // the last version at which it has answered CodeHandedOver
+
+	pushed              credit        // for the copies that this member sends it without a pull
+	pushDebt, fetchDebt peerDebt      // of what it receives, and of what it sends
+	pagesDueAt          protocol.Time // see askedPages
 }
 
 func (c *cluster) peer(id string) *peer {
 	p := c.peers[id]
 	if p == nil {
-		p = &peer{flight: newFlightWindow()}
+		p = &peer{flight: newFlightWindow(), pushed: credit{env: c.env, limiter: &c.env.total.sent}}
 		c.peers[id] = p
 	}
 	return p

@@ -299,28 +299,31 @@ func (pr *proposer) sendCommit(a *activation, to string) {
 	pr.cluster.send(to, r.accept)
 }
 
-// deltaRejected handles the answer of a replica that could not apply the delta of the operation op,
-// because it lacks the previous state.
-func (pr *proposer) deltaRejected(from string, k protocol.Key, op uint64) {
-	s := pr.copies.cached(k)
+// deltaRejected handles the answer of a replica that could not apply a delta, because it lacks the
+// previous state.
+func (pr *proposer) deltaRejected(from string, b *protocol.Accepted) {
+	s := pr.copies.cached(b.Key)
 	if s == nil || s.act == nil || s.act.state != active {
 		return
 	}
 	// A replica that was paused rejects thousands of deltas at once. Only the first rejection
 	// triggers a send, because that whole state supersedes all deltas sent before it.
-	isSuperseded := op <= s.act.wholes[from]
+	isSuperseded := b.Op <= s.act.wholes[from]
 	// A higher number is that of a closed inquiry. Without any operation, the offers repair the replica.
-	if !isSuperseded && op <= s.act.op {
-		pr.sendWhole(s.act, from)
+	if !isSuperseded && b.Op <= s.act.op {
+		pr.sendWhole(s.act, from, b.Debt)
 	}
 }
 
 // sendWhole sends the whole state to a replica, from this member's own copy. The activation must have
-// an open operation.
-func (pr *proposer) sendWhole(a *activation, to string) {
+// an open operation. debt is what the replica has just reported.
+func (pr *proposer) sendWhole(a *activation, to string, debt protocol.Debt) {
 	s := a.slot
 	if !a.hasSlowRound() && !pr.cluster.hasSpaceFor(to, s.summary.HasState) {
 		return // it would probably ignore the state, after each write again
+	}
+	if !pr.cluster.mayPush(to) && !pr.roundNeeds(a, to) {
+		return // it rejects the next delta too, or else an offer repairs it
 	}
 	// The answer counts as an acknowledgement of a.op, so the local copy must be exactly the state
 	// that this operation commits.
@@ -332,7 +335,22 @@ func (pr *proposer) sendWhole(a *activation, to string) {
 			a.wholes = map[string]uint64{}
 		}
 		a.wholes[to] = pr.env.ops
+		peer := pr.cluster.peer(to)
+		peer.pushed.chargeBytes(s.summary.Bytes)
+		peer.pushDebt = peerDebt{bytes: debt, at: pr.env.now}
 	}
+}
+
+// isCatchUp reports whether an Accept is from sendWhole. Other whole states name the previous stamp.
+func isCatchUp(b *protocol.Accept) bool { return b.Full && b.Prev.IsZero() }
+
+// roundNeeds reports whether the round in flight may not get its quorum without a replica.
+func (pr *proposer) roundNeeds(a *activation, replica string) bool {
+	mayAck := func(id string) bool {
+		isAwaited := id != replica && a.answer(id) == nil && pr.cluster.isReady(id)
+		return a.hasAcked(id) || isAwaited
+	}
+	return a.round != nil && (a.round.slow || !pr.cluster.quorum(pr.cluster.place(a.slot), W, mayAck))
 }
 
 // closeIfAllAcked closes the operation if no replica needs a repair after the last round, and

@@ -135,6 +135,9 @@ func (r *replica) accept(m *protocol.Message, s *slot, b *protocol.Accept) {
 	case ans.Code == protocol.CodeReceiving && r.mayLearn(s, b):
 		ans.Code = r.learn(s, b)
 	}
+	if isCatchUp(b) || ans.Code == protocol.CodeNeedFull {
+		ans.Debt = r.receiver.chargePush(protocol.PageDataOf(b))
+	}
 	if ans.Code != protocol.CodeOK {
 		// The owner needs these to send the whole state, or to choose a higher epoch.
 		ans.Key = b.Key

@@ -190,12 +190,12 @@ func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 	case b.Code != protocol.CodeNeedFull:
 		o.cluster.noteAnswered(from, b.Op)
 	case a != nil && b.Op != a.op: // the answer to an inquiry
-		o.proposer.resendCommit(a, from, b.Op)
+		o.proposer.resendCommit(a, from, b)
 		return
 	default:
 		// Do this even for an earlier round. A slow replica of a busy key answers only those, and
 		// would never catch up.
-		o.proposer.deltaRejected(from, b.Key, b.Op)
+		o.proposer.deltaRejected(from, b)
 	}
 	if a != nil && a.state == probing {
 		o.probed(a, from, b.Code)

@@ -82,7 +82,7 @@ type total struct {
 	loading        waitLimit    // messages that wait for a Load
 	loads          atomic.Int64 // Loads that have not been answered
 	relays         semaphore    // forwarded messages
-	received, sent surplus      // unused credit of the transfer rate limit
+	received, sent rateLimiter  // of transfers
 }
 
 func newTotal(b *budget.Budget) *total {

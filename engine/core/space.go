@@ -66,8 +66,7 @@ func (r *replica) hasSpaceToAccept(s *slot, owner string, b *protocol.Accept) bo
 	}
 	// An owner that needs this member lets only bookkeeping grow. But a copy that is behind would grow
 	// by all that it has missed, so that reads alone could use up the reserve.
-	isRepair := b.Full && b.Prev.IsZero() // see sendWhole
-	return s.stamp == b.Prev && !isRepair && r.cluster.neededFullReplica(s, owner) != ""
+	return s.stamp == b.Prev && !isCatchUp(b) && r.cluster.neededFullReplica(s, owner) != ""
 }
 
 func containsState(pages []protocol.Page) bool {

@@ -70,16 +70,16 @@ func TestSlowTransfersGoOn(t *testing.T) {
 	c := crowd(Config{}, shards, protocol.Stable, "a", "a")[0]
 	c.cluster.placement.Rate = rate
 	c.receiver.mayPull()
-	c.receiver.credit.bytes = -100
+	c.receiver.credit.chargeBytes(10 * rate)
 	began := c.env.now
 	for !c.receiver.mayPull() {
 		c.env.now += 10 * ms
 		if c.env.now-began > 60_000*ms {
-			t.Fatalf("100 bytes at %d bytes a second are not over after a minute; %v are left", rate/shards, -c.receiver.credit.bytes)
+			t.Fatal("the bytes of 10 seconds are not over after a minute")
 		}
 	}
 	if took := time.Duration(c.env.now - began); took < 9*time.Second || took > 11*time.Second {
-		t.Errorf("100 bytes at %d bytes a second took %s", rate/shards, took)
+		t.Errorf("the bytes of 10 seconds took %s", took)
 	}
 }
 

@@ -145,7 +145,12 @@ type Accepted struct {
 	Key      Key // Key and Promised may be zero with CodeOK
 	Code     Code
 	Promised Epoch
+	Debt     Debt // of what the replica receives; only with CodeNeedFull
 }
+
+// Debt is how many bytes a member's transfers are ahead of the rate limit. The member that gets it pauses
+// for as long as these bytes take. It is 0 before cluster version 5.
+type Debt uint64
 
 // Confirm asks replicas whether the owner's epoch still holds, so that it may answer reads. They
 // must not have promised a higher one.
@@ -272,6 +277,7 @@ type Fetched struct {
 	Seq     uint64
 	Entries []SentCopy
 	Rest    []Key
+	Debt    Debt // of what the source sends
 }
 
 // Compare asks a replica whether it has the same copies as the sender in some ranges, which ascend
@@ -309,6 +315,7 @@ type Offered struct {
 	Seq     uint64
 	Answers []OfferAnswer
 	Delay   Time // Message.Delay of the Offer
+	Debt    Debt // of what the replica receives
 }
 
 // OfferAnswer is the answer to one offered copy.

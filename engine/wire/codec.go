@@ -218,6 +218,9 @@ func (c *coder) body(b protocol.Body) {
 		c.flag(&b.IsRepeat)
 	case *protocol.Accepted:
 		c.accepted(b)
+		if b.Code == protocol.CodeNeedFull {
+			c.debt(&b.Debt)
+		}
 	case *protocol.Confirm:
 		c.u64(&b.Op)
 		c.key(&b.Key)
@@ -304,6 +307,12 @@ func (c *coder) accepted(b *protocol.Accepted) {
 	c.epoch(&b.Promised)
 }
 
+func (c *coder) debt(v *protocol.Debt) {
+	if c.cluster >= upgrade.RateDebts {
+		c.uv((*uint64)(v))
+	}
+}
+
 func (c *coder) bulk(b protocol.Body) {
 	switch b := b.(type) {
 	case *protocol.LossCheck:
@@ -319,6 +328,7 @@ func (c *coder) bulk(b protocol.Body) {
 		c.u64(&b.Seq)
 		c.entries(&b.Entries)
 		c.keys(&b.Rest)
+		c.debt(&b.Debt)
 	case *protocol.Compare:
 		c.u64(&b.Seq)
 		c.num(&b.Replicas, maxCount)
@@ -345,6 +355,7 @@ func (c *coder) bulk(b protocol.Body) {
 			// Encoding must not write to the message, because other goroutines may be reading it.
 			b.Delay = protocol.Time(delay)
 		}
+		c.debt(&b.Debt)
 	default:
 		c.pull(b)
 	}

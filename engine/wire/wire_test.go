@@ -62,7 +62,7 @@ func samples() []protocol.Message {
 		&protocol.Prepare{Op: 1, Key: k, Epoch: e, Have: old, IsRepeat: true},
 		&protocol.Promise{Op: 1, Key: k, Code: protocol.CodeOK, Promised: e, Stamp: st, Pages: pages},
 		&protocol.Accept{Op: 1, Key: k, Stamp: st, Prev: old, Full: true, Pages: pages, Removed: []string{"c"}},
-		&protocol.Accepted{Op: 1, Key: k, Code: protocol.CodeNeedFull, Promised: e},
+		&protocol.Accepted{Op: 1, Key: k, Code: protocol.CodeNeedFull, Promised: e, Debt: 9},
 		&protocol.Confirm{Op: 1, Key: k, Epoch: e},
 		&protocol.Cancel{ID: 1, Key: k},
 		&protocol.Probe{Op: 1, Key: k, Stamp: protocol.Stamp{Epoch: e, Seq: 2}},
@@ -79,9 +79,11 @@ func samples() []protocol.Message {
 		&protocol.LossCheck{Seq: 5},
 		&protocol.LossChecked{Before: 4},
 		&protocol.Fetch{Session: 6, Seq: 2, Keys: []protocol.Key{k}},
-		&protocol.Fetched{Session: 6, Seq: 2, Entries: entries, Rest: []protocol.Key{k}},
+		&protocol.Fetched{Session: 6, Seq: 2, Entries: entries, Rest: []protocol.Key{k}, Debt: 70_000},
 		&protocol.Offer{Seq: 4, Entries: entries},
-		&protocol.Offered{Seq: 4, Delay: 300, Answers: []protocol.OfferAnswer{{Key: k, Offer: st, Code: protocol.CodeOK, Stamp: old}}},
+		&protocol.Offered{
+			Seq: 4, Delay: 300, Debt: 500, Answers: []protocol.OfferAnswer{{Key: k, Offer: st, Code: protocol.CodeOK, Stamp: old}},
+		},
 		&protocol.Release{Op: 1, Key: k, Revision: 7},
 		&protocol.Released{Op: 1, Key: k},
 		&protocol.Purge{Copies: entries[1:2]},
@@ -202,6 +204,7 @@ func several() (out []protocol.Message) {
 	for range 10 {
 		for _, m := range samples() {
 			if Together(m.Body.Kind()) {
+				m.Cluster = uint8(upgrade.Supported().Newest)
 				out = append(out, m)
 			}
 		}

@@ -95,3 +95,7 @@ const TokenParts = 5
 // PartialBuckets is the cluster version from which an incremental snapshot may contain only the changed keys
 // of a large bucket. An older binary could not restore it.
 const PartialBuckets = 5
+
+// RateDebts is the cluster version from which answers report how far a member is ahead of the rate limit.
+// An older member could not decode them.
+const RateDebts = 5

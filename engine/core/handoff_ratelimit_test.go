@@ -1,0 +1,139 @@
+package core
+
+import (
+	"testing"
+
+	"chainmail/engine/protocol"
+)
+
+// missedCopies is a scene in which a and b have large copies that c has missed, or has in an older state.
+type missedCopies struct {
+	*scene
+	sent, received map[string]int // bytes of pages, by member
+	rewrites       int
+}
+
+const missedKeys, missedBytes = 100, 16 << 10
+
+func newMissedCopies(hasOlder bool) *missedCopies {
+	older := largeCopies(missedKeys, missedBytes)
+	newer := largeCopies(missedKeys, missedBytes)
+	for i := range newer.Copies {
+		newer.Copies[i].Meta.Stamp.Seq++
+	}
+	if !hasOlder {
+		older = nil
+	}
+	s := &missedCopies{sent: map[string]int{}, received: map[string]int{}}
+	s.scene = newScene(3, func(id string) *contents { return map[string]*contents{"a": newer, "b": newer, "c": older}[id] })
+	s.drop = func(m protocol.Message) bool {
+		s.sent[m.From] += protocol.PageDataOf(m.Body)
+		s.received[m.To] += protocol.PageDataOf(m.Body)
+		if m.Body.Kind() == protocol.KindPrepare {
+			s.rewrites++
+		}
+		return false
+	}
+	return s
+}
+
+func (s *missedCopies) setRate(revision uint64, rate int64) {
+	v := s.placement(revision, 7, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
+	v.Rate = rate
+	for _, id := range s.ids {
+		s.step(id, s.now, &PlacementChanged{Placement: v})
+	}
+}
+
+func TestRepairKeepsTheRateAndSendsEachStateOnce(t *testing.T) {
+	const all = missedKeys * missedBytes
+	for _, rate := range []int64{0, 16 << 10, 1 << 10} { // at the lowest, a copy takes longer than stallTimeout
+		for _, hasOlder := range []bool{false, true} {
+			s := newMissedCopies(hasOlder)
+			s.setRate(1, rate)
+			const seconds = 60
+			s.pass(seconds * 1000 * ms)
+			limit := int(rate)*(seconds+2) + 2*missedBytes // each sender may have one copy under way
+			if got := s.received["c"]; rate > 0 && (got > limit || got < int(rate)*seconds*9/10-missedBytes) {
+				t.Errorf("rate %d, older %t: got %d bytes in %d s", rate, hasOlder, got, seconds)
+			}
+			s.setRate(2, 0)
+			s.pass(12_000 * ms)
+			if got := s.received["c"]; got != all || s.rewrites > 0 {
+				t.Errorf("rate %d, older %t: got %d bytes and %d rewrites, want %d and none", rate, hasOlder, got, s.rewrites, all)
+			}
+		}
+	}
+}
+
+func TestOtherReplicaSendsThePagesIfTheAskedOneDoesNot(t *testing.T) {
+	offer := func(s *solo, from string, seq uint64) protocol.Code {
+		s.hear(from, &protocol.Offer{Entries: []protocol.SentCopy{{Key: s.key, Meta: metaOfB(5, seq)}}})
+		return last[*protocol.Offered](s).Answers[0].Code
+	}
+	for _, c := range []struct {
+		name   string
+		change func(*solo)
+		from   string
+		seq    uint64
+		want   protocol.Code
+	}{
+		{"another replica", func(*solo) {}, "b", 1, protocol.CodeReceiving},
+		{"the same one again", func(*solo) {}, "a", 1, protocol.CodeNeedFull},
+		{"a newer state", func(*solo) {}, "b", 2, protocol.CodeNeedFull},
+		{"the first one is down", func(s *solo) { s.markDown("a") }, "b", 1, protocol.CodeNeedFull},
+		{"the first one is silent", func(s *solo) { s.pass(stallTimeout) }, "b", 1, protocol.CodeNeedFull},
+	} {
+		s := stableSolo(t, "c")
+		offer(s, "a", 1)
+		c.change(s)
+		if got := offer(s, c.from, c.seq); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+		if s.pass(3 * stallTimeout); len(s.sweep.asked.byKey) > 0 {
+			t.Errorf("%s: got %v long afterwards, want nothing", c.name, s.sweep.asked.byKey)
+		}
+	}
+}
+
+// c rejects each delta, and reports a debt.
+func TestWholeStateWaitsForTheRateLimitUnlessTheRoundNeedsIt(t *testing.T) {
+	for down, want := range map[string]int{"": 1, "b": 3} {
+		s := ownerSolo(t)
+		s.edit(func(v *protocol.Placement) { v.Rate = 1 << 20 })
+		s.markDown(down)
+		got := 0
+		for range 3 {
+			op := s.runCall(protocol.Change{Name: "v", Data: []byte("x")})
+			s.hear("c", &protocol.Accepted{Op: op, Key: s.key, Code: protocol.CodeNeedFull, Debt: 1 << 20})
+			got += len(takeTo[*protocol.Accept](s, "c"))
+			s.hear(map[string]string{"": "b", "b": "c"}[down], &protocol.Accepted{Op: op})
+		}
+		if got != want {
+			t.Errorf("down %q: got %d whole states, want %d", down, got, want)
+		}
+	}
+}
+
+func TestFetchWaitsForTheRateLimitsOfBothMembers(t *testing.T) {
+	const rate = 1 << 20
+	for name, overdraw := range map[string]func(*solo, *protocol.Fetched){
+		"the receiver": func(s *solo, _ *protocol.Fetched) { s.receiver.credit.chargeBytes(2 * rate) },
+		"the source":   func(_ *solo, b *protocol.Fetched) { b.Debt = rate },
+	} {
+		s := joinerSolo(t)
+		s.edit(func(v *protocol.Placement) { v.Rate = rate })
+		s.receiver.mergeCopy(&s.receiver.step, "a", &protocol.SentCopy{Key: s.key, Meta: metaOfB(5, 1)})
+		s.pass(20 * ms)
+		fetch := last[*protocol.Fetch](s)
+		answer := &protocol.Fetched{Session: fetch.Session, Seq: fetch.Seq, Rest: fetch.Keys}
+		overdraw(s, answer)
+		s.hear("a", answer)
+		s.pass(500 * ms)
+		early := len(take[*protocol.Fetch](s))
+		s.pass(2000 * ms)
+		if late := len(take[*protocol.Fetch](s)); early != 0 || late != 1 {
+			t.Errorf("%s: got %d Fetches during its debt and %d afterwards, want 0 and 1", name, early, late)
+		}
+	}
+}
