@@ -252,9 +252,7 @@ func (c *Core) adopt(p *protocol.Placement) {
 		c.copies.buildSums(c.cluster) // one call finishes an empty store, before it pulls anything
 	}
 	// Members that were down may have missed commits, and need repairs.
-	if old != nil {
-		c.handover.noteOutages(old.Placement, p)
-	}
+	needsRepair := old != nil && c.handover.noteOutages(old.Placement, p)
 	// Promises may have vanished with a declared loss, so refuse all epochs from before it.
 	c.copies.assumeFloor(protocol.Epoch{Version: p.Lost})
 	c.receiver.review(old)
@@ -268,15 +266,6 @@ func (c *Core) adopt(p *protocol.Placement) {
 	}
 	c.owner.admission.dropFormerMembers(p)
 	c.router.review()
-	if old == nil || old.StageBegan != p.StageBegan {
-		// The sweep yields to a switch stage only for a limited time, in case the stage is stuck.
-		c.sweep.stageBegan = c.env.now
-	}
-	// Begin a new sweep if it may find new work, or if acknowledgements may no longer hold.
-	repairNeedsScan := c.sweep.swept && c.handover.repairing()
-	if old == nil || !c.cluster.placement.sameSweep(old) || repairNeedsScan {
-		c.sweep.restartPasses()
-		c.sweep.restart()
-	}
+	c.sweep.review(old, needsRepair)
 	c.parked.release()
 }

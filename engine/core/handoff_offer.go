@@ -80,11 +80,11 @@ type offer struct {
 // finished refilling, so that the next sweep repairs the copies that they affect. It compares
 // MemberInfo.Marked, so it also detects an outage that began and ended in placements that this
 // member skipped. A repair compares all copies, so noteOutages ignores standbys, and joining members
-// before the switch stage.
+// before the switch stage. It reports whether it has found something to repair.
 //
 // A repair leaves out the copies that this member keeps only for a later step, because the digests
 // of the replicas do not cover them. So another one follows when the change has ended.
-func (h *handover) noteOutages(old, p *protocol.Placement) {
+func (h *handover) noteOutages(old, p *protocol.Placement) (needsRepair bool) {
 	for _, m := range p.Members {
 		before, wasListed := old.Member(m.ID)
 		healthChanged := wasListed && m.Marked != before.Marked
@@ -96,18 +96,21 @@ func (h *handover) noteOutages(old, p *protocol.Placement) {
 		case m.ID == h.env.cfg.Self:
 			// Once this member is back, it may hold commits that it could not pass on.
 			h.resumed = !lost
+			needsRepair = true
 		case m.Drained:
 			// All replicas have acknowledged its copies, or are repaired when they recover. Leaving
 			// would not show that, because a member may fail before it has handed them over.
 		case lost:
 			// It can no longer repair the replicas that have missed its last commits.
 			h.lost[m.ID] = true
+			needsRepair = true
 		default:
 			// It may have missed commits. If this member has not seen it go, as after a quick
 			// restart, then its own last commits have not been repaired either.
 			h.returned[m.ID] = true
 			outageWasUnseen := !before.Down && !before.Refilling
 			h.lost[m.ID] = h.lost[m.ID] || outageWasUnseen
+			needsRepair = true
 		}
 	}
 	if p.Stage != protocol.Stable {
@@ -116,7 +119,9 @@ func (h *handover) noteOutages(old, p *protocol.Placement) {
 		// The change has ended, so compare all copies once more, now with the early ones.
 		h.deferred = false
 		h.resumed = true
+		needsRepair = true
 	}
+	return needsRepair
 }
 
 // needsRepair reports whether a copy that this member keeps should be offered to other replicas,

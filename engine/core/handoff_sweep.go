@@ -18,6 +18,8 @@ const (
 	offerBytes      = protocol.MaxTransferBytes
 	// maxSkippedSweeps limits the wait for the end of a switch stage, in units of Config.SweepEvery.
 	maxSkippedSweeps = 12
+	// shortStage is how long a copy stage may take that has nothing to copy.
+	shortStage = time.Second
 	// largeCopyCost is how many small copies a large one counts as in the budget of a scan.
 	largeCopyCost = 32
 	// minCompareDelay is the first delay before a comparison is repeated for a member that was not
@@ -58,7 +60,7 @@ type sweep struct {
 
 	// The scan of the copies:
 	comparison       rangeComparison
-	stageBegan       protocol.Time   // see yieldsToSwitch
+	stageBegan       protocol.Time   // see yieldsToStage
 	lastChangeOnRing uint64          // see awaitsEndOfChange
 	retry            retry           // when a comparison that has skipped members is repeated
 	offering         []comparedRange // ranges in which the scan has offered orphans
@@ -68,6 +70,26 @@ type sweep struct {
 	orphans          int             // orphans offered so far
 	lastOrphans      int             // orphans that were left after the last complete scan
 	sample           []protocol.Key  // a sample of the orphans, for Core.Left
+}
+
+// review adapts the sweep to a new placement. old is the previous one, or nil. Each restart makes all shards
+// of all members locate every range at the same moment, so most placements must not cause one.
+func (w *sweep) review(old *placement, needsRepair bool) {
+	v := w.cluster.placement
+	if old == nil || old.StageBegan != v.StageBegan {
+		w.stageBegan = w.env.now
+	}
+	if v.base.Has(w.env.cfg.Self) {
+		w.lastChangeOnRing = v.ChangeBegan
+	}
+	// Begin a new sweep if it may find new work, or if acknowledgements may no longer hold.
+	isOutdated := old == nil || needsRepair || !v.sameSweep(old)
+	if isOutdated {
+		w.restart()
+	}
+	if isOutdated || !v.sameHolders(old) {
+		w.restartPasses()
+	}
 }
 
 // restartPasses restarts the scans for keys that need an activation without a call, because keys
@@ -83,9 +105,6 @@ func (w *sweep) restartPasses() {
 // restart begins a new sweep for a new placement.
 func (w *sweep) restart() {
 	w.retry = retry{}
-	if v := w.cluster.placement; v.base.Has(w.env.cfg.Self) {
-		w.lastChangeOnRing = v.ChangeBegan
-	}
 	w.recompare()
 }
 
@@ -143,15 +162,26 @@ func (w *sweep) tickCopies() {
 
 // compare does the next part of the comparison, and reports whether its results are ready for the scan.
 func (w *sweep) compare() bool {
-	return !w.swept && !w.yieldsToSwitch() && !w.awaitsEndOfChange() && w.comparison.advance()
+	return !w.swept && !w.yieldsToStage() && !w.awaitsEndOfChange() && w.comparison.advance()
 }
 
-// yieldsToSwitch reports whether handovers and repairs wait for the end of the switch stage. Calls
-// cost more in that stage, so its fills should get all the time that transfers have. The next stage
-// would discard an unfinished comparison anyway.
-func (w *sweep) yieldsToSwitch() bool {
-	mayBeStuck := w.env.now >= w.stageBegan.Add(maxSkippedSweeps*w.env.cfg.SweepEvery)
-	return w.cluster.placement.Stage == protocol.Switch && !mayBeStuck && !w.needsSpace()
+// yieldsToStage reports whether handovers and repairs wait for the end of the stage. The next step would
+// discard an unfinished comparison.
+func (w *sweep) yieldsToStage() bool {
+	var wait time.Duration
+	switch w.cluster.placement.Stage {
+	case protocol.Switch:
+		// Calls cost more in this stage, so its fills should get all the time that transfers have. The
+		// wait is limited, because the stage may be stuck.
+		wait = maxSkippedSweeps * w.env.cfg.SweepEvery
+	case protocol.Copy:
+		// After early copies, this stage ends at once. The new owners of the last step are activating
+		// their keys meanwhile.
+		if !w.handover.repairing() {
+			wait = shortStage
+		}
+	}
+	return w.env.now < w.stageBegan.Add(wait) && !w.needsSpace()
 }
 
 // awaitsEndOfChange reports whether this member is off the ring, and the change that removes it still

@@ -35,7 +35,7 @@ func TestLeaverComparesOnlyAtTheEndOfItsChange(t *testing.T) {
 		c.change(s, second)
 		second.Members[3].Leaving = true
 		s.adopt(second)
-		s.pass(100 * ms)
+		s.pass(protocol.Time(shortStage) + 100*ms)
 		if got := len(take[*protocol.Compare](s)) > 0; got != c.wantCompare {
 			t.Errorf("%s: got a comparison %t, want %t", c.name, got, c.wantCompare)
 		}
@@ -43,7 +43,7 @@ func TestLeaverComparesOnlyAtTheEndOfItsChange(t *testing.T) {
 }
 
 // The ring is abc. Each case also lets e depart.
-func TestDepartureOfAnotherLeaverKeepsTheComparison(t *testing.T) {
+func TestComparisonBeginsAgainOnlyIfItsWorkMayDiffer(t *testing.T) {
 	type placement = protocol.Placement
 	for _, c := range []struct {
 		name, self string
@@ -51,12 +51,18 @@ func TestDepartureOfAnotherLeaverKeepsTheComparison(t *testing.T) {
 		wantAnew   bool
 	}{
 		{"nothing else", "d", func(*placement) {}, false},
-		{"it is on the ring", "a", func(*placement) {}, true},
+		{"it is on the ring", "a", func(*placement) {}, false},
+		{"a standby is down", "a", func(v *placement) { v.Members[3].Down, v.Members[3].Marked = true, 9 }, false},
+		{"a replica yields its keys", "a", func(v *placement) { v.Members[1].Yields = true }, false},
+		{"a replica is to leave", "a", func(v *placement) { v.Members[1].Leaving = true }, false},
+		{"a replica refills", "d", func(v *placement) { v.Members[0].Refilling = true }, true},
+		{"a replica has another store", "d", func(v *placement) { v.Members[0].Incarnation++ }, true},
+		{"it has another process", "d", func(v *placement) { v.Members[3].Start++ }, true},
 		{"a replica is down", "d", func(v *placement) { v.Members[0].Down = true }, true},
 		{"its own record changes", "d", func(v *placement) { v.Members[3].Leaving = true }, true},
 		{"a version is skipped", "d", func(v *placement) { v.Version++ }, true},
 		{"the replica count changes", "d", func(v *placement) { v.Replicas = map[string]int{"": 2} }, true},
-		{"a change begins", "d", func(v *placement) { v.Stage, v.StepBegan = protocol.Copy, v.Version }, true},
+		{"a change begins", "d", func(v *placement) { v.Stage, v.StepBegan = protocol.Copy, v.Version }, false},
 		{"a weight changes", "d", func(v *placement) {
 			v.Base[0].Weight++
 			v.Next, v.Target = v.Base, v.Base
@@ -70,6 +76,32 @@ func TestDepartureOfAnotherLeaverKeepsTheComparison(t *testing.T) {
 		s.adopt(v)
 		if got := s.sweep.comparison.from == 0; got != c.wantAnew {
 			t.Errorf("%s: got a new comparison %t, want %t", c.name, got, c.wantAnew)
+		}
+	}
+}
+
+// c has left the replica set of its copy in the step before.
+func TestSweepWaitsForTheEndOfAShortCopyStage(t *testing.T) {
+	for _, repairs := range []bool{false, true} {
+		s := newSolo(t, "c")
+		s.hold(stored(s.key, metaOfB(5, 1)))
+		s.adopt(s.next(protocol.Copy, "ab", "abd"))
+		s.handover.resumed = repairs
+		s.pass(protocol.Time(shortStage) / 2)
+		early := recipients[*protocol.Compare](s)
+		s.pass(protocol.Time(shortStage))
+		if all := early + recipients[*protocol.Compare](s); all != "ab" || (early != "") != repairs {
+			t.Errorf("a repair: %t; got Compares to %q at once, and to %q in all", repairs, early, all)
+		}
+	}
+}
+
+func TestOnlyAnotherOwnerRestartsTheScansForActivations(t *testing.T) {
+	for id, want := range map[string]bool{"b": true, "e": false} {
+		s := stableSolo(t, "a")
+		s.editMembers(id, func(m *protocol.MemberInfo) { m.Yields = true })
+		if got := s.sweep.background == (pass{}); got != want {
+			t.Errorf("%s yields: got a new scan %t, want %t", id, got, want)
 		}
 	}
 }

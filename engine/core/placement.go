@@ -271,22 +271,30 @@ func (p *placement) sameQuorums(old *placement) bool {
 }
 
 // sameSweep reports whether a sweep would find the same work as under old, the previous placement:
-// this member owns the same keys and may drop the same copies. A join changes neither until it
-// completes.
+// this member may drop the same copies, and the same members must acknowledge them. A join changes
+// neither until it completes.
 func (p *placement) sameSweep(old *placement) bool {
 	sameRings := p.next == old.next && p.target == old.target
 	hadOneRing := old.target == old.base
-	return p.sameOwners(old) && (sameRings || hadOneRing) || p.onlyLeaversChanged(old)
+	sameSets := p.base == old.base && !p.skippedVersions && !p.layoutChanged
+	sameHealth := func(a, b protocol.MemberInfo) bool {
+		return a.ID == b.ID && a.Incarnation == b.Incarnation && a.Start == b.Start && a.Marked == b.Marked &&
+			a.Down == b.Down && a.Refilling == b.Refilling
+	}
+	return sameSets && (sameRings || hadOneRing) && p.self.Leaving == old.self.Leaving &&
+		slices.EqualFunc(p.holders(), old.holders(), sameHealth)
 }
 
-// onlyLeaversChanged reports whether this member is off the ring, and only others that are off the ring
-// have changed since old. Those acknowledge none of its copies. Without this, each of several leavers
-// would begin its handover again whenever another one departs.
-func (p *placement) onlyLeaversChanged(old *placement) bool {
-	holders := func(all []protocol.MemberInfo) []protocol.MemberInfo {
-		return slices.DeleteFunc(slices.Clone(all), func(m protocol.MemberInfo) bool { return !p.holdsNext(m.ID) })
-	}
-	isStable := p.Stage == protocol.Stable && old.Stage == protocol.Stable
-	sameSets := isStable && p.base == old.base && !p.skippedVersions && !p.layoutChanged
-	return sameSets && p.self == old.self && !p.holdsNext(p.self.ID) && slices.Equal(holders(p.Members), holders(old.Members))
+// sameHolders reports whether the holders are as eligible to own keys as under old.
+func (p *placement) sameHolders(old *placement) bool {
+	return slices.Equal(p.holders(), old.holders()) && sameTypes(p.Placement, old.Placement)
+}
+
+// holders returns this member and those that are in replica sets on Base. The others own no key, and
+// acknowledge no orphan.
+func (p *placement) holders() []protocol.MemberInfo {
+	return slices.DeleteFunc(slices.Clone(p.Members), func(m protocol.MemberInfo) bool {
+		keepsKeys := slices.ContainsFunc(p.Kept, func(k protocol.Kept) bool { return k.Member == m.ID })
+		return m.ID != p.holder && !p.base.Has(m.ID) && !keepsKeys
+	})
 }

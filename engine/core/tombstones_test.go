@@ -269,7 +269,7 @@ func TestOnlyADeleteShortensTheIdleTimeout(t *testing.T) {
 // the member was away with its own copy.
 func TestReturningMemberPromisesWhatWasForgotten(t *testing.T) {
 	s, call := forgetScene()
-	replicas := map[string]int{"": 2}
+	replicas := map[string]int{"": 3} // so that c gains both keys
 	change := func(version uint64, stage protocol.Stage, base, next string) {
 		v := s.placement(version, version, 6, stage, base, next, "", replicas)
 		for _, id := range s.ids {
