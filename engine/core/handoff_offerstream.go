@@ -47,6 +47,17 @@ func (s *offerStream) pop() *offer {
 	return s.pending.pop()
 }
 
+// dropClosed removes the offers that were closed while they waited.
+func (s *offerStream) dropClosed() {
+	for _, q := range []*queue[*offer]{&s.expedited, &s.pending} {
+		for range q.len() {
+			if o := q.pop(); o.slot.offer == o {
+				q.push(o)
+			}
+		}
+	}
+}
+
 // queueOffer queues a copy to be offered to a member, unless it is queued or on its way already.
 func (h *handover) queueOffer(to string, o *offer, detail copyDetail) {
 	if slices.Contains(o.sentTo, to) {
@@ -93,6 +104,11 @@ func (h *handover) flushStream(to string) {
 	}
 	for stream.len() > 0 && stream.inFlight.hasCapacity(h.cluster) && h.cluster.mayPush(to) {
 		h.sendBatch(stream, to)
+	}
+	// Under a low rate limit, busy keys replace their offers faster than the queue moves. An open offer
+	// may be in both queues.
+	if stream.len() > 4*h.offers {
+		stream.dropClosed()
 	}
 	if stream.inFlight.isEmpty() && stream.len() == 0 {
 		delete(h.streams, to)

@@ -137,3 +137,17 @@ func TestFetchWaitsForTheRateLimitsOfBothMembers(t *testing.T) {
 		}
 	}
 }
+
+func TestReplacedOffersDoNotPileUpBehindTheRateLimit(t *testing.T) {
+	s := stableSolo(t, "a")
+	s.edit(func(v *protocol.Placement) { v.Rate = 1 })
+	s.hear("c", &protocol.Offered{Debt: 1 << 20})
+	for seq := range uint64(100) {
+		s.hold(stored(s.key, metaOfB(5, 1+seq)))
+		s.handover.startRepair(s.copies.slot(s.key), []string{"c"})
+		s.pass(20 * ms)
+	}
+	if got := s.handover.streams["c"].len(); got == 0 || got > 4 {
+		t.Errorf("got %d queued offers of one key, want 1 to 4", got)
+	}
+}
