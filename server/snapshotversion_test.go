@@ -128,7 +128,7 @@ func TestSnapshotHasClusterVersion(t *testing.T) {
 		t.Error("a member has sent pages to a command of 0.1.0, which would label them as version 1")
 	}
 	stop()
-	if got, want := readFirstLine(t, "new"), "chainmail snapshot 4"; got != want {
+	if got, want := readFirstLine(t, "new"), "chainmail snapshot 5"; got != want {
 		t.Errorf("got %q, want %q, which 0.1.0 refuses", got, want)
 	}
 

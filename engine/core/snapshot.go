@@ -80,6 +80,42 @@ func groupOf(p *placement, types []string, w replicaCounts) int {
 	return slices.IndexFunc(types, func(typ string) bool { return p.countsOf(typ) == w })
 }
 
+// maxRecordSumCopies bounds what RecordSum reads. A page of a snapshot has about as many copies, and cuts a larger
+// bucket. An average one has that many if the cluster has a billion keys.
+const maxRecordSumCopies = 4096
+
+// RecordSum returns the sum of the records in the bucket of the given one, as far as they have its replica counts.
+// It reads only the other copies of the bucket. The result is zero if those are too many for one call, or if the
+// sums are not built yet.
+func (c *Core) RecordSum(record protocol.Key) (sum protocol.Sum) {
+	s := &c.copies.sums
+	if !s.isBuilt {
+		return sum
+	}
+	counts, t := s.placement.countsOf(record.Type), record.Token()
+	for _, b := range s.table(counts).overlapping(protocol.TokenRange{First: t, Last: t}) {
+		sum = b.sum
+	}
+	from := startOf(t &^ s.mask)
+	for budget := maxRecordSumCopies; budget > 0; budget -= seekCost {
+		isDone := c.copies.scan(protocol.ByToken, from, uint64(t|s.mask), func(e *protocol.Entry) bool {
+			if e.Key.Actor() != e.Key {
+				from = protocol.Position{At: e.At, Key: protocol.Key{Type: e.Key.Type + "\x00"}} // after these records
+				return false
+			}
+			if s.placement.countsOf(e.Key.Type) == counts {
+				sum = sum.Xor(s.hasher.hash(e.Key, e.Meta))
+			}
+			budget--
+			return budget > 0
+		})
+		if isDone {
+			return sum
+		}
+	}
+	return protocol.Sum{}
+}
+
 // HashedCopy is a copy with what it adds to the sum of its bucket.
 type HashedCopy struct {
 	Key   protocol.Key

@@ -33,6 +33,11 @@ type SnapshotPageRequest struct {
 	FromKey  []byte   `json:"from_key,omitempty"`
 	Last     uint64   `json:"last,string"`
 	Known    []byte   `json:"known,omitempty"` // see snapshot.AppendFingerprints
+
+	ListsRuns bool            `json:"lists_runs,omitempty"`
+	IsRun     bool            `json:"is_run,omitempty"`
+	Kept      []snapshot.Span `json:"kept,omitempty"`
+
 	// ClusterVersion is that of the snapshot's file; see pageVersion.
 	ClusterVersion pageVersion `json:"cluster_version,omitempty"`
 }
@@ -139,7 +144,7 @@ func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 	from := raw.SnapshotCursor{Token: q.From, Type: q.FromType, Key: string(q.FromKey)}
 	page, err := member.Of(h.node).Scanner.ReadChanges(ctx, snapshot.Query{
 		SnapshotQuery: raw.SnapshotQuery{Snapshot: q.Snapshot, Types: q.Types, From: from},
-		Last:          ring.Token(q.Last), Known: known,
+		Last:          ring.Token(q.Last), Known: known, ListsRuns: q.ListsRuns, IsRun: q.IsRun, Kept: q.Kept,
 	})
 	if err != nil {
 		return listHints.apply(err)
@@ -286,7 +291,8 @@ const (
 func (c *Client) Snapshot(ctx context.Context, q snapshot.Query, clusterVersion int) (snapshot.Page, error) {
 	in := SnapshotPageRequest{Snapshot: q.Snapshot, Types: q.Types, Last: uint64(q.Last),
 		From: q.From.Token, FromType: q.From.Type, FromKey: []byte(q.From.Key),
-		Known: snapshot.AppendFingerprints(nil, q.Known), ClusterVersion: newPageVersion(clusterVersion)}
+		Known: snapshot.AppendFingerprints(nil, q.Known), ClusterVersion: newPageVersion(clusterVersion),
+		ListsRuns: q.ListsRuns, IsRun: q.IsRun, Kept: q.Kept}
 	body, err := in.body()
 	if err != nil {
 		return snapshot.Page{}, err

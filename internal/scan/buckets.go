@@ -22,12 +22,14 @@ const (
 	maxShardChunks = 2
 )
 
-// bucketList is a member's answer to a request for sums or for copies.
+// bucketList is a member's answer to a request for sums, for copies or for a run.
 type bucketList struct {
 	last   protocol.Position // the answer covers no key after it
 	sums   []groupSum        // sorted by bucket
 	window int               // see sumsAnswer.Window
 	copies []*hashedCopy
+
+	digests []protocol.Sum // see runAnswer
 }
 
 // hashedCopy is one member's copy in a bucket.
@@ -36,6 +38,8 @@ type hashedCopy struct {
 	group   int
 	hash    protocol.Sum
 	isSaved bool // it is of a saved type, and no tombstone
+	isRun   bool // see rangeCopy.IsRun; the position is then the end of run
+	run     snapshot.RunID
 }
 
 // shardRange is the keys of one shard from a position up to a token, inclusive.
@@ -43,6 +47,8 @@ type shardRange struct {
 	Shard int
 	From  protocol.Position
 	To    ring.Token
+
+	ListsRuns bool `json:",omitempty"` // see rangeCopy.IsRun
 }
 
 // askForCopies asks each member that has sent sums for its copies in the buckets that isWanted
@@ -76,7 +82,6 @@ func (s *snapshotRead) askForCopies(ctx context.Context, isWanted func(member st
 		s.endAt(c.answers[id].buckets.last)
 		for _, x := range c.answers[id].buckets.copies {
 			b := snapshot.BucketOf(ring.Token(x.position.At))
-			x.member = id
 			copies[b] = append(copies[b], x)
 		}
 	}
@@ -93,7 +98,7 @@ func (s *snapshotRead) rangesOf(isWanted func(*bucketPlan) bool) []shardRange {
 			isOpen[plan.bucket.Shard()] = false
 			continue
 		}
-		r := shardRange{Shard: plan.bucket.Shard(), From: plan.bucket.Start()}
+		r := shardRange{Shard: plan.bucket.Shard(), From: plan.bucket.Start(), ListsRuns: plan.listsRuns}
 		r.To = min(plan.bucket.Tokens().Last, ring.Token(s.last.At))
 		if r.From.Compare(s.after) <= 0 {
 			r.From = s.after
@@ -102,7 +107,7 @@ func (s *snapshotRead) rangesOf(isWanted func(*bucketPlan) bool) []shardRange {
 		switch shard := r.Shard; {
 		case s.endsBefore(r.From):
 			isOpen[shard] = false
-		case isOpen[shard]:
+		case isOpen[shard] && ranges[shard][len(ranges[shard])-1].ListsRuns == r.ListsRuns:
 			ranges[shard][len(ranges[shard])-1].To = r.To
 		default:
 			ranges[shard] = append(ranges[shard], r)
@@ -133,9 +138,7 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 		}
 		x := answer.newCopyList()
 		for _, c := range answer.Copies {
-			k := protocol.Key{Type: c.Type, Name: c.Name}
-			found := foundKey{position: protocol.Position{At: uint64(k.Token()), Key: k}, agreed: replicaCopy{c.Stamp, c.Pages.unpack()}}
-			x.buckets.copies = append(x.buckets.copies, &hashedCopy{foundKey: found, group: c.Group, hash: c.Hash, isSaved: c.Stamp != ""})
+			x.buckets.copies = append(x.buckets.copies, c.decode(member))
 		}
 		if all != nil {
 			// The member counts in a quorum only if it was complete during all of its answers.
@@ -185,6 +188,37 @@ type rangeCopy struct {
 	Hash       protocol.Sum
 	Stamp      string      // "" for a tombstone, or a type that is not saved
 	Pages      packedPages // nil also if they are too large, and must be fetched
+
+	// IsRun means that this record stands for all of its run, and has no Stamp. Hash is a result of core.RecordSum.
+	IsRun bool `json:",omitempty"`
+}
+
+// newRangeCopy encodes a copy for an answer that has the given size so far, and returns the new size.
+func newRangeCopy(x core.HashedCopy, size int) (rangeCopy, int) {
+	const isBackup = true
+	c := rangeCopy{Type: x.Key.Type, Name: x.Key.Name, Group: x.Group, Hash: x.Hash}
+	// A copy without pages to save is listed too, because its hash is part of the bucket's sum.
+	if n := pagesSize(x.Pages, isBackup); n > 0 {
+		c.Stamp = x.Stamp.String()
+		// The transport limits the size of an answer. completeKeys fetches omitted pages separately.
+		if size+n <= maxAnswerBytes {
+			c.Pages = packPages(x.Pages, isBackup)
+		}
+	}
+	// Pages that were read count even if they are not sent, because they took the engine's time.
+	return c, size + len(c.Type) + len(c.Name) + len(c.Stamp) + copyOverheadBytes + (&protocol.SentCopy{Pages: x.Pages}).Size()
+}
+
+// decode returns the copy that a member has sent.
+func (c rangeCopy) decode(member string) *hashedCopy {
+	k := protocol.Key{Type: c.Type, Name: c.Name}
+	x := &hashedCopy{group: c.Group, hash: c.Hash, isSaved: c.Stamp != "", isRun: c.IsRun}
+	x.foundKey = foundKey{protocol.Position{At: uint64(k.Token()), Key: k}, replicaCopy{c.Stamp, c.Pages.unpack()}, member}
+	if c.IsRun {
+		x.run, _ = snapshot.RunOf(k)
+		x.position = x.run.End()
+	}
+	return x
 }
 
 // localRanges answers requestRanges.
@@ -194,28 +228,31 @@ func (r *Scanner) localRanges(ctx context.Context, q rangesQuery) (out rangesAns
 		return out, errBadRequest
 	}
 	size := 0
-	add := func(x core.HashedCopy) bool {
-		const isBackup = true
-		c := rangeCopy{Type: x.Key.Type, Name: x.Key.Name, Group: x.Group, Hash: x.Hash}
-		// A copy without pages to save is listed too, because its hash is part of the bucket's sum.
-		if n := pagesSize(x.Pages, isBackup); n > 0 {
-			c.Stamp = x.Stamp.String()
-			// The transport limits the size of an answer. completeKeys fetches omitted pages separately.
-			if size+n <= maxAnswerBytes {
-				c.Pages = packPages(x.Pages, isBackup)
-			}
-		}
-		out.Copies = append(out.Copies, c)
-		// Pages that were read count even if they are not sent, because they took the engine's time.
-		size += len(c.Type) + len(c.Name) + len(c.Stamp) + copyOverheadBytes + (&protocol.SentCopy{Pages: x.Pages}).Size()
-		return size < chunkBytes
-	}
 	var reads []protocol.FillState
 	for out.Done < len(q.Ranges) && size < chunkBytes {
 		next := &q.Ranges[out.Done]
 		var isDone bool
 		err := r.Engine.Do(ctx, next.Shard, func(c *core.Core) {
-			next.From, isDone = c.HashedCopies(q.Types, next.From, next.To, add)
+			var run snapshot.RunID
+			var isRun bool
+			next.From, isDone = c.HashedCopies(q.Types, next.From, next.To, func(x core.HashedCopy) bool {
+				if next.ListsRuns {
+					run, isRun = snapshot.RunOf(x.Key)
+				}
+				if isRun {
+					x.Pages = nil
+				}
+				var sent rangeCopy
+				sent, size = newRangeCopy(x, size)
+				out.Copies = append(out.Copies, sent)
+				return size < chunkBytes && !isRun
+			})
+			if isRun {
+				first := &out.Copies[len(out.Copies)-1]
+				first.IsRun = true
+				first.Hash = c.RecordSum(protocol.Key{Type: first.Type, Name: first.Name})
+				next.From = run.End()
+			}
 			reads = append(reads, c.FillState())
 		})
 		if err != nil {

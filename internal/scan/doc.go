@@ -8,6 +8,7 @@
 //	settle.go                keys whose replicas disagree, and large copies
 //	snapshot.go, buckets.go  backups, which read each copy from one replica
 //	sums.go, plan.go         the sums by which backups choose that replica, and skip unchanged buckets
+//	run.go                   the records of a busy key, of which backups read only the changed ones
 //	answers.go               what the answers of members have in common
 //	messages.go              undelivered messages and dead letters
 //	records.go               the records with the outcomes of one actor

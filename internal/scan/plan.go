@@ -23,10 +23,15 @@ type bucketPlan struct {
 	bucket      snapshot.Bucket
 	isDisputed  bool        // its keys are decided one by one
 	isUnchanged bool        // the base snapshot has its keys
+	listsRuns   bool        // members send one copy in place of each run; see rangeCopy.IsRun
 	sources     []bucketSum // the confirmed sums, each with a member that has it; nil if isUnchanged
 	// fingerprint is nil unless the page has exactly the copies of the confirmed sums. If isUnchanged, it
 	// belongs to the query, and must not be written to.
 	fingerprint *snapshot.Fingerprint
+}
+
+func (p *bucketPlan) isSource(member string, group int) bool {
+	return slices.ContainsFunc(p.sources, func(x bucketSum) bool { return x.member == member && x.group == group })
 }
 
 // bucketSum is a member's sum of one group in a bucket; see core.BucketSum.
@@ -47,6 +52,7 @@ func (s *snapshotRead) compareSums(ctx context.Context) error {
 	for bucket, ok := p.advance(); ok && s.endsAfter(bucket.Start()); bucket, ok = p.advance() {
 		plan := p.plan(bucket)
 		if plan != nil {
+			plan.listsRuns = s.mayListRuns(bucket, p.held)
 			s.buckets = append(s.buckets, plan)
 		}
 		// A bucket of other types has no plan, but is read with its neighbours; see rangesOf.
@@ -209,13 +215,17 @@ func (p *planner) knownOf(bucket snapshot.Bucket) *snapshot.Fingerprint {
 // nor on replica counts. It is hashed because sums must not leave the members: whoever knows many
 // can compute a set of copies whose hashes cancel out.
 func fingerprintOf(sources []bucketSum) [16]byte {
-	var total protocol.Sum
-	for _, x := range sources {
-		total = total.Xor(x.sum)
-	}
+	total := totalOf(sources)
 	b := make([]byte, 0, 2*binary.MaxVarintLen64)
 	hash := sha256.Sum256(binenc.AppendNumber(binenc.AppendNumber(b, total[0]), total[1]))
 	return [16]byte(hash[:])
+}
+
+func totalOf(sources []bucketSum) (total protocol.Sum) {
+	for _, x := range sources {
+		total = total.Xor(x.sum)
+	}
+	return total
 }
 
 // planOf returns the plan of a bucket, or nil if it has no copies.

@@ -43,6 +43,7 @@ var (
 	requestChunk  = peer.Request[chunkQuery, chunk]{Kind: 0x59, Name: "chunk of a copy", From: peer.Listed}
 	requestSums   = peer.Request[sumsQuery, sumsAnswer]{Kind: 0x5a, Name: "sums", From: peer.Listed}
 	requestRanges = peer.Request[rangesQuery, rangesAnswer]{Kind: 0x5b, Name: "ranges", From: peer.Listed}
+	requestRun    = peer.Request[runQuery, runAnswer]{Kind: 0x5c, Name: "run", From: peer.Listed}
 )
 
 // New returns a member's Scanner, which answers the requests of the others.
@@ -53,5 +54,6 @@ func New(c Config) *Scanner {
 	requestChunk.Handle(mux, r.localChunk)
 	requestSums.Handle(mux, r.localSums)
 	requestRanges.Handle(mux, r.localRanges)
+	requestRun.Handle(mux, r.localRun)
 	return r
 }

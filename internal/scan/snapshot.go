@@ -43,9 +43,8 @@ func (r *Scanner) ReadSnapshot(ctx context.Context, q raw.SnapshotQuery) (raw.Sn
 func (r *Scanner) ReadChanges(ctx context.Context, q snapshot.Query) (page snapshot.Page, err error) {
 	failure := rpc.Error{Type: "*", Key: "*", Method: "snapshot"}
 	q.Types = slices.Compact(slices.Sorted(slices.Values(q.Types)))
-	if len(q.Types) > maxSavedTypes {
+	if failure.Text = checkQuery(q); failure.Text != "" {
 		failure.Class = rpc.ErrRejected
-		failure.Text = fmt.Sprintf("the query names %d types; name at most %d", len(q.Types), maxSavedTypes)
 		return page, &failure
 	}
 	err = r.retry(ctx, failure, func(ctx context.Context, try int) error {
@@ -64,10 +63,28 @@ func (r *Scanner) ReadChanges(ctx context.Context, q snapshot.Query) (page snaps
 		s := snapshotRead{scanner: r, attempt: c, query: q, try: try}
 		s.after = snapshot.PositionAt(q.From)
 		s.last = endOf(q.Last)
-		page, err = s.run(ctx)
+		if q.IsRun {
+			page, err = s.readRun(ctx)
+		} else {
+			page, err = s.run(ctx)
+		}
 		return err
 	})
 	return page, err
+}
+
+// checkQuery returns what is wrong with a query, or "".
+func checkQuery(q snapshot.Query) string {
+	_, isRecord := snapshot.RunOf(snapshot.PositionAt(q.From).Key)
+	switch {
+	case len(q.Types) > maxSavedTypes:
+		return fmt.Sprintf("the query names %d types; name at most %d", len(q.Types), maxSavedTypes)
+	case len(q.Kept) > snapshot.MaxKeptParts:
+		return fmt.Sprintf("the query keeps %d parts; keep at most %d", len(q.Kept), snapshot.MaxKeptParts)
+	case q.IsRun && !isRecord:
+		return fmt.Sprintf("the type %q has no runs; name one that a page has listed", q.From.Type)
+	}
+	return ""
 }
 
 // snapshotRead is one attempt to read a page of a snapshot.
@@ -82,6 +99,7 @@ type snapshotRead struct {
 	after, last protocol.Position
 	buckets     []*bucketPlan // one for each bucket in which some member has copies; sorted
 	keys        []foundKey
+	runs        []snapshot.Run // in any order
 }
 
 // endOf returns a position after all keys with token t, and before all later ones.
@@ -142,9 +160,7 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 		s.endAt(snapshot.Position(page.Keys[i]))
 	}
 	s.keepUnchangedWhole(page.Unchanged)
-	// A key without pages does not exist. Later steps may have ended the page before a key.
-	isOmitted := func(k snapshot.Key) bool { return len(k.Pages) == 0 || s.endsBefore(snapshot.Position(k)) }
-	page.Keys = slices.DeleteFunc(page.Keys, isOmitted)
+	page.Keys = slices.DeleteFunc(page.Keys, s.isOmitted)
 	page.Fingerprints = make([]snapshot.Fingerprint, 0, len(s.buckets))
 	for _, plan := range s.buckets {
 		// The two parts of a bucket that is cut may be from different moments.
@@ -153,10 +169,21 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 			page.Fingerprints = append(page.Fingerprints, *f)
 		}
 	}
+	s.addRuns(&page)
 	// Query.Last bounds only this page. The snapshot goes on to the last token.
 	page.More = s.endsBefore(endOf(math.MaxUint64))
-	page.Next = raw.SnapshotCursor{Token: s.last.At, Type: s.last.Key.Type, Key: s.last.Key.Name}
+	page.Next = s.cursor()
 	return page, nil
+}
+
+// isOmitted reports whether a key does not exist, or a later step has ended the page before it.
+func (s *snapshotRead) isOmitted(k snapshot.Key) bool {
+	return len(k.Pages) == 0 || s.endsBefore(snapshot.Position(k))
+}
+
+// cursor returns where the next page begins.
+func (s *snapshotRead) cursor() raw.SnapshotCursor {
+	return raw.SnapshotCursor{Token: s.last.At, Type: s.last.Key.Type, Key: s.last.Key.Name}
 }
 
 // keepUnchangedWhole ends the page before a range of tokens in which it would cut an unchanged bucket. The
@@ -186,10 +213,14 @@ func (s *snapshotRead) readConfirmed(ctx context.Context) error {
 		}
 		before := len(s.keys)
 		for _, source := range plan.sources {
-			var sum protocol.Sum
+			var sum, records protocol.Sum
 			for _, x := range copies[plan.bucket] {
 				// A member sends the whole bucket, but may be the source of only some of its groups.
 				if x.member != source.member || x.group != source.group {
+					continue
+				}
+				if x.isRun {
+					records = x.hash // each run has that of all
 					continue
 				}
 				// The sum also covers tombstones and the types that are not saved.
@@ -200,13 +231,18 @@ func (s *snapshotRead) readConfirmed(ctx context.Context) error {
 			}
 			// A write has reached the source since it sent its sum, and may never be committed.
 			// The sums also differ if the page cuts the bucket.
-			plan.isDisputed = plan.isDisputed || sum != source.sum
+			plan.isDisputed = plan.isDisputed || sum.Xor(records) != source.sum
 		}
 		if plan.isDisputed {
 			// readDisputed reads the whole bucket again, and would add these keys a second time.
 			plan.fingerprint = nil
 			s.keys = s.keys[:before]
+			continue
 		}
+		// The hashes of the runs are part of the confirmed sums.
+		s.noteRuns(copies[plan.bucket], func(_ snapshot.RunID, held []bucketSum) []bucketSum {
+			return slices.DeleteFunc(held, func(x bucketSum) bool { return !plan.isSource(x.member, x.group) })
+		})
 	}
 	return nil
 }
@@ -221,21 +257,29 @@ func (s *snapshotRead) readDisputed(ctx context.Context) error {
 	if err := c.checkMajorities(c.countsInQuorum); err != nil {
 		return err
 	}
-	found := map[string]protocol.Position{}
 	for _, plan := range s.buckets {
-		for _, x := range copies[plan.bucket] {
-			if plan.isDisputed && x.isSaved {
-				name := x.position.Key.Type + "/" + x.position.Key.Name
-				c.answers[x.member].copies[name] = x.agreed
-				found[name] = x.position
-			}
+		if plan.isDisputed {
+			s.noteKeys(c, copies[plan.bucket])
+			s.noteRuns(copies[plan.bucket], c.confirmedAt)
+		}
+	}
+	return nil
+}
+
+// noteKeys adds the keys of the copies that the members in c have sent, each with the copy that a majority has.
+func (s *snapshotRead) noteKeys(c *listAttempt, copies []*hashedCopy) {
+	found := map[string]protocol.Position{}
+	for _, x := range copies {
+		if x.isSaved {
+			name := x.position.Key.Type + "/" + x.position.Key.Name
+			c.answers[x.member].copies[name] = x.agreed
+			found[name] = x.position
 		}
 	}
 	for name, position := range found {
 		agreed, member := c.agreed(name, c.replicaSets(position.Key))
 		s.keys = append(s.keys, foundKey{position, agreed, member})
 	}
-	return nil
 }
 
 // completeKeys returns the found keys in order, with their committed states. It ends the page early

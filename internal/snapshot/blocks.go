@@ -53,7 +53,7 @@ func (r *blocks) next() (kind byte, body []byte, err error) {
 		return 0, nil, err
 	}
 	kind, maximum := head[0], uint32(maxJSONBytes)
-	if kind == keysKind || kind == fingerprintsKind || kind == indexKind {
+	if kind == keysKind || kind == fingerprintsKind || kind == indexKind || kind == runsKind {
 		maximum = maxUnpackedBytes + maxUnpackedBytes/8 // incompressible data grows slightly
 	}
 	n := binary.BigEndian.Uint32(head[1:])

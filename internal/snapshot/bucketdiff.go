@@ -1,12 +1,12 @@
 package snapshot
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"hash"
 	"slices"
 
 	"chainmail/engine/protocol"
+	"chainmail/ring"
 )
 
 // maxHeldBytes bounds the keys that wait for the end of their buckets. The buckets of one range of tokens
@@ -14,7 +14,7 @@ import (
 const maxHeldBytes = 32 << 20
 
 // bucketDiff is the differ of files with an index. It writes the buckets whose digests differ from those of
-// the base, whole, and reads no key of the base.
+// the base, whole except for their runs, and reads no key of the base.
 //
 // The keys of all shards alternate within a range of tokens. So it holds those of one range, which may come
 // in several pages, until the next range begins.
@@ -22,6 +22,7 @@ type bucketDiff struct {
 	out     *Writer
 	base    bucketHashes
 	digests []Fingerprint // of the buckets that were written
+	runs    []savedRun    // the entries that runDiff has changed, in any order
 	// hasKeys is true for each bucket that was received or is unchanged. The others are empty now.
 	hasKeys []bool
 
@@ -50,18 +51,44 @@ func (d *bucketDiff) write(p *Page) error {
 		}
 	}
 	for _, k := range p.Keys {
-		b := BucketOf(Token(k))
-		if first := b - Bucket(b.Shard()); first != d.first {
-			d.endRange()
-			d.first = first
-		}
-		d.hold(k, b.Shard())
+		d.hold(k, d.enter(Token(k)))
 		if len(d.encoded) > maxHeldBytes {
-			d.isSpilled = true
-			d.release([protocol.Shards]bool{})
+			d.spill()
 		}
 	}
 	return nil
+}
+
+// writeRecord writes a record of a run, which is given also in its encoding.
+func (d *bucketDiff) writeRecord(k Key, encoded []byte) {
+	d.enter(Token(k))
+	d.spill() // the held keys come first
+	d.out.add(k, encoded)
+}
+
+// noteRun adds the parts of a run to the digest of its bucket. So a file that drops a part has the bucket, which
+// hides the records of that part.
+func (d *bucketDiff) noteRun(run savedRun) {
+	if len(run.parts) > 0 {
+		run.Fingerprint = [16]byte{} // it changes even if the records do not
+		const noKey = 0              // no key begins with an empty type
+		d.hashOf(d.enter(run.Token)).Write(appendRuns([]byte{noKey}, run))
+	}
+}
+
+// enter moves to the range that includes a token, and returns the token's shard.
+func (d *bucketDiff) enter(t ring.Token) (shard int) {
+	b := BucketOf(t)
+	if first := b - Bucket(b.Shard()); first != d.first {
+		d.endRange()
+		d.first = first
+	}
+	return b.Shard()
+}
+
+func (d *bucketDiff) spill() {
+	d.isSpilled = true
+	d.release([protocol.Shards]bool{})
 }
 
 func (d *bucketDiff) finish(fingerprints []Fingerprint) bucketHashes {
@@ -72,10 +99,14 @@ func (d *bucketDiff) finish(fingerprints []Fingerprint) bucketHashes {
 			emptied = append(emptied, Fingerprint{Bucket: old.Bucket})
 		}
 	}
-	changes := bucketHashes{changesBetween(fingerprints, d.base.fingerprints), overlay(d.digests, emptied)}
+	changes := bucketHashes{fingerprints: changesBetween(fingerprints, d.base.fingerprints), digests: overlay(d.digests, emptied),
+		runs: overlayRuns(d.runs, nil)}
 	d.out.flush()
 	d.out.end.IndexOffset = d.out.bytes
 	d.out.writeBlock(indexKind, changes.append(nil))
+	if d.out.head.hasRuns() {
+		d.out.writeBlock(runsKind, appendRuns(nil, changes.runs...))
+	}
 	return changes.over(d.base)
 }
 
@@ -83,10 +114,14 @@ func (d *bucketDiff) hold(k Key, shard int) {
 	start := len(d.encoded)
 	d.encoded = appendKeys(d.encoded, k)
 	d.held = append(d.held, heldKey{k, shard, start, len(d.encoded)})
+	d.hashOf(shard).Write(d.encoded[start:])
+}
+
+func (d *bucketDiff) hashOf(shard int) hash.Hash {
 	if d.hashes[shard] == nil {
 		d.hashes[shard] = sha256.New()
 	}
-	d.hashes[shard].Write(d.encoded[start:])
+	return d.hashes[shard]
 }
 
 // endRange writes the buckets of the current range that have changed.
@@ -114,8 +149,7 @@ func (d *bucketDiff) endRange() {
 }
 
 func (d *bucketDiff) baseHas(digest Fingerprint) bool {
-	byBucket := func(f Fingerprint, b Bucket) int { return cmp.Compare(f.Bucket, b) }
-	i, found := slices.BinarySearchFunc(d.base.digests, digest.Bucket, byBucket)
+	i, found := slices.BinarySearchFunc(d.base.digests, digest.Bucket, compareBucket)
 	return found && d.base.digests[i] == digest
 }
 

@@ -131,6 +131,7 @@ type merger struct {
 	// replacedAt has, for each bucket that an incremental file has whole, the least age of such a file. The
 	// keys that older files have in that bucket were deleted or are stale.
 	replacedAt map[Bucket]int32
+	runs       []savedRun // of the whole chain. A part names the file with its records, whatever holds for their bucket.
 }
 
 // merge returns a merger at the first key.
@@ -146,13 +147,14 @@ func (c *Chain) merge() (*merger, error) {
 
 // add adds a file that is newer than all others.
 func (m *merger) add(f link, age int32) error {
-	if f.hasIndex() && f.Base != nil {
+	if f.hasIndex() && f.Base != nil || f.hasRuns() && age > 0 {
 		own, err := f.readIndex()
 		if err != nil {
 			return err
 		}
+		m.runs = overlayRuns(own.runs, m.runs)
 		for _, d := range own.digests {
-			if d.Hash != patchedDigest {
+			if d.Hash != patchedDigest && f.Base != nil {
 				m.replacedAt[d.Bucket] = age
 			}
 		}
@@ -175,13 +177,23 @@ func (m *merger) advance() error {
 				return err
 			}
 		}
-		age, isReplaced := m.replacedAt[BucketOf(ring.Token(position.At))]
-		isStale := isReplaced && age < newest.age
-		if !isStale && len(k.Pages) > 0 { // a file without an index has no pages for a deleted key
+		isDeleted := len(k.Pages) == 0 // only in a file without an index
+		if !isDeleted && !m.isStale(k, ring.Token(position.At), newest.age) {
 			m.key = &k
 		}
 	}
 	return nil
+}
+
+// isStale reports whether a newer file replaces a key of the file with the given age.
+func (m *merger) isStale(k Key, t ring.Token, age int32) bool {
+	if parts := findRun(m.runs, RunID{t, k.Type}).parts; len(parts) > 0 {
+		if i, found := FindSpan(parts, k); found {
+			return parts[i].file != int32(len(m.files))-1-age
+		}
+	}
+	newest, isReplaced := m.replacedAt[BucketOf(t)]
+	return isReplaced && newest < age
 }
 
 func (m *merger) advanceFirstReader() error {

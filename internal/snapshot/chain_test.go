@@ -184,7 +184,7 @@ func (m *model) check() {
 // wherever its pages have ended.
 func TestChain(t *testing.T) {
 	r, names := rand.New(rand.NewPCG(testenv.Seed(t), 0)), crowdedNames()
-	for _, version := range []int{upgrade.BucketDigests - 1, upgrade.BucketDigests} {
+	for _, version := range []int{upgrade.BucketDigests - 1, upgrade.BucketDigests, upgrade.PartialBuckets} {
 		m := newModel(t, version)
 		m.rand = r
 		var base *Index
@@ -408,7 +408,7 @@ func TestGoldenChain(t *testing.T) {
 
 // FuzzIndex reads an index without its checksum.
 func FuzzIndex(f *testing.F) {
-	f.Add(bucketHashes{sampleFingerprints, sampleFingerprints[:1]}.append(nil))
+	f.Add(bucketHashes{fingerprints: sampleFingerprints, digests: sampleFingerprints[:1]}.append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, err := parseBucketHashes(b)
 		if err != nil {

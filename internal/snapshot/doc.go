@@ -5,7 +5,7 @@
 // Files are streamed in blocks, so they may be much larger than memory. Numbers are big-endian. A
 // file consists of a magic string with the format version, followed by blocks:
 //
-//	file    "chainmail snapshot 4\n", blocks
+//	file    "chainmail snapshot 5\n", blocks
 //	block   kind (1 byte), length of the body (4 bytes), CRC-32C of all of that and the body
 //	        (4 bytes), body
 //
@@ -13,6 +13,7 @@
 //	'h'     Head as JSON; the first block
 //	'k'     keys, see Pack; any number, in the order of Compare
 //	'i'     the index: fingerprints (text), then digests; see AppendFingerprints. One, after the keys
+//	'r'     the rest of the index: runs; see appendRuns. One, directly after 'i'
 //	'e'     End as JSON; the last block, and nothing follows it
 //
 // Truncation and corruption are detected at any offset. Each block has a checksum, and the trailer
@@ -39,7 +40,30 @@
 //
 // Readers need the index before the keys. They find it by End.IndexOffset.
 //
-// # Formats 2 and 3
+// # Runs
+//
+// All records of an actor have its token, so one bucket may have millions of keys. In a large bucket, the
+// records of one type at one token form a Run. A Page has no records of a run. The Saver reads them after
+// their actor, in pages of their own.
+//
+// The names of records are hashes, so a few changes touch every range of names. The index therefore divides a
+// run by the batches in which the actor has moved its outcomes; see dedup.BatchOf. A part is a Span of batches,
+// with a digest of its records. New records come in new batches, and old ones expire together:
+//
+//	batches     0-2       3-5        6-8    9-11   12-13
+//	base        part      part       part   part
+//	now         expired   expiring   same   same   new
+//	this file             the rest                 all
+//
+// Members compute the digests of the parts that the base has, and send only the other records. A part whose
+// digest differs, as after an erasure, is written again.
+//
+// The entry of a run lists all its parts, and names for each the one file that has its records. That overrides
+// the digest of the bucket. A record in no part follows its bucket, whose digest also covers the entry.
+//
+// # Formats 2 to 4
+//
+// Under cluster version 4, a file has a 4 in its first line, no block 'r', and no runs.
 //
 // Under cluster version 1, a file has a 2 in its first line, and under versions 2 and 3 a 3. In place of
 // the index, it has a block 'f' with all fingerprints. An incremental file has the keys that have changed,

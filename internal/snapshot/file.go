@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,10 +42,15 @@ func (h Head) PageVersion() int { return max(h.ClusterVersion, 1) }
 // hasIndex reports whether the file has an index, and so replaces whole buckets of its base.
 func (h Head) hasIndex() bool { return h.PageVersion() >= upgrade.BucketDigests }
 
+// hasRuns reports whether the index also has runs, so that the file may keep parts of them.
+func (h Head) hasRuns() bool { return h.PageVersion() >= upgrade.PartialBuckets }
+
 // firstLine returns the beginning of the file. Chainmail 0.1.0 ignores the fields of a Head that it
 // does not know. So only another format keeps it from restoring pages that it cannot read.
 func (h Head) firstLine() string {
 	switch {
+	case h.hasRuns():
+		return magic + formatWithRuns
 	case h.hasIndex():
 		return magic + formatWithIndex
 	case h.PageVersion() == 1:
@@ -84,12 +90,14 @@ const (
 	formatOfVersion1      = "2\n"
 	formatOfVersions2And3 = "3\n"
 	formatWithIndex       = "4\n"
+	formatWithRuns        = "5\n"
 	firstLineSize         = len(magic + formatWithIndex)
 
 	headKind         = 'h'
 	keysKind         = 'k'
 	fingerprintsKind = 'f'
 	indexKind        = 'i'
+	runsKind         = 'r'
 	endKind          = 'e'
 
 	blockHeaderSize = 1 + 4 + 4
@@ -172,7 +180,7 @@ func readHead(in *blocks) (h Head, _ error) {
 	case format == retiredFormat:
 		return h, fmt.Errorf("%w: it has file format 1, which is older than commit 3b686522; "+
 			"restore it with the binary that has saved it, and copy the data through your program", ErrVersion)
-	case format != formatOfVersion1 && format != formatOfVersions2And3 && format != formatWithIndex:
+	case !slices.Contains([]string{formatOfVersion1, formatOfVersions2And3, formatWithIndex, formatWithRuns}, format):
 		return h, fmt.Errorf("%w: it has file format %q; use the version that has saved it, or a later one",
 			ErrVersion, strings.TrimSpace(format))
 	}

@@ -12,6 +12,7 @@ import (
 type Index struct {
 	Info // of the base
 	bucketHashes
+	file  int32  // the place of the base in its chain; see part.file
 	chain *Chain // only if the base has no digests, so that its keys must be compared
 }
 
@@ -24,6 +25,7 @@ type bucketHashes struct {
 	// which buckets it need not write. Members send many such buckets: a fingerprint also changes with a
 	// key's owner and with the types that are not saved, and some buckets have none.
 	digests []Fingerprint
+	runs    []savedRun // from upgrade.PartialBuckets on
 }
 
 // patchedDigest stands for the keys of the base, overlaid with those of the file. No keys have this hash, so
@@ -44,15 +46,16 @@ func (c *Chain) Index() (*Index, error) {
 		}
 		all = all.over(older)
 	}
-	return newIndex(c.Info, all), nil
+	return newIndex(c.Info, int32(len(c.files)-1), all), nil
 }
 
 // newIndex returns the Index of a file. all has the changes of its whole chain.
-func newIndex(file Info, all bucketHashes) *Index {
+func newIndex(info Info, file int32, all bucketHashes) *Index {
 	isRemoval := func(f Fingerprint) bool { return f.Hash == [16]byte{} }
 	all.fingerprints = slices.DeleteFunc(all.fingerprints, isRemoval)
 	all.digests = slices.DeleteFunc(all.digests, isRemoval)
-	return &Index{Info: file, bucketHashes: all}
+	all.runs = slices.DeleteFunc(all.runs, func(r savedRun) bool { return len(r.parts) == 0 })
+	return &Index{Info: info, file: file, bucketHashes: all}
 }
 
 // knownTo returns the fingerprints that a later snapshot with the header h can use. There are none if that
@@ -68,14 +71,27 @@ func (x *Index) knownTo(h Head) []Fingerprint {
 
 // readIndex returns the changes that a file makes to the index of its base.
 func (f link) readIndex() (bucketHashes, error) {
-	kind, b, err := blocksAt(f.file, f.End.IndexOffset).next()
-	if err == nil && kind != indexKind {
-		err = fmt.Errorf("%w: it has no index", ErrDamaged)
-	}
+	in := blocksAt(f.file, f.End.IndexOffset)
+	b, err := readIndexBlock(in, indexKind)
 	if err != nil {
 		return bucketHashes{}, err
 	}
-	return parseBucketHashes(b)
+	changes, err := parseBucketHashes(b)
+	if err != nil || !f.hasRuns() {
+		return changes, err
+	}
+	if b, err = readIndexBlock(in, runsKind); err == nil {
+		changes.runs, err = parseRuns(b)
+	}
+	return changes, err
+}
+
+func readIndexBlock(in *blocks, want byte) ([]byte, error) {
+	kind, b, err := in.next()
+	if err == nil && kind != want {
+		err = fmt.Errorf("%w: it has no index", ErrDamaged)
+	}
+	return b, err
 }
 
 // append encodes the fingerprints as a text, and then the digests; see AppendFingerprints.
@@ -90,13 +106,16 @@ func parseBucketHashes(b []byte) (bucketHashes, error) {
 	if r.Bad() || err1 != nil || err2 != nil {
 		return bucketHashes{}, fmt.Errorf("%w: its index cannot be read", ErrDamaged)
 	}
-	return bucketHashes{fingerprints, digests}, nil
+	return bucketHashes{fingerprints: fingerprints, digests: digests}, nil
 }
 
 // over returns the entries of h, and those of older for the other buckets.
 func (h bucketHashes) over(older bucketHashes) bucketHashes {
-	return bucketHashes{overlay(h.fingerprints, older.fingerprints), overlay(h.digests, older.digests)}
+	return bucketHashes{overlay(h.fingerprints, older.fingerprints), overlay(h.digests, older.digests),
+		overlayRuns(h.runs, older.runs)}
 }
+
+func compareBucket(f Fingerprint, b Bucket) int { return cmp.Compare(f.Bucket, b) }
 
 // overlay may return one of its arguments.
 func overlay(newer, older []Fingerprint) []Fingerprint {

@@ -93,6 +93,13 @@ type Query struct {
 	// Known has the fingerprints up to Last of a snapshot of the same types, which had ended before
 	// this one began.
 	Known []Fingerprint
+	// ListsRuns asks for Page.Runs in place of the records in large buckets.
+	ListsRuns bool
+
+	// IsRun asks only for the run that From is in, or before if it has no Key. The page has the digests of the
+	// Kept parts in place of their records, and More tells whether the run goes on. Kept is sorted.
+	IsRun bool
+	Kept  []Span
 }
 
 // maxKnown bounds the fingerprints in a Query. They take at most 600 KB in JSON.
@@ -127,14 +134,32 @@ type Page struct {
 	raw.SnapshotPage
 	Unchanged    []Bucket      // these have the keys of the base snapshot, and any pre-images in Keys
 	Fingerprints []Fingerprint // a bucket without one is read again by the next snapshot
+
+	Runs    []Run        // see Query.ListsRuns
+	Now     uint64       // with Runs: the cluster time, as in Fingerprint.Expires
+	Digests []PartDigest // see Query.IsRun; a part on which no majority agrees has none
 }
+
+// PartDigest is the digest of a part's records within one page.
+type PartDigest struct {
+	Part   int // the index in Query.Kept
+	Digest protocol.Sum
+}
+
+// The flags with which a page begins.
+const (
+	moreFlag = 1 << iota
+	runsFlag // only for a Query with ListsRuns or IsRun
+)
 
 // Append encodes a page, without compression:
 //
-//	more          1 byte
+//	flags         1 byte
 //	next          token (varint), type (text), key (text)
 //	unchanged     number (varint), then the buckets (varint)
 //	fingerprints  text; see AppendFingerprints
+//	runs          only with runsFlag: now (varint), number (varint), then the runs; see Run.append
+//	digests       only with runsFlag: number (varint), then part (varint) and digest (16 bytes) of each
 //	keys          number (varint), then the keys as for Pack
 func (p *Page) Append(dst []byte) []byte {
 	const overhead = 64 // about the bytes of a key's lengths and of its bucket's fingerprint
@@ -143,20 +168,53 @@ func (p *Page) Append(dst []byte) []byte {
 		size += len(k.Type) + len(k.Key) + Size(k) + overhead
 	}
 	dst = slices.Grow(dst, size)
-	dst = binenc.AppendNumber(binenc.AppendBool(dst, p.More), p.Next.Token)
+	var flags byte
+	if p.More {
+		flags |= moreFlag
+	}
+	if p.Now != 0 || len(p.Runs)+len(p.Digests) > 0 {
+		flags |= runsFlag
+	}
+	dst = binenc.AppendNumber(append(dst, flags), p.Next.Token)
 	dst = binenc.Append(binenc.Append(dst, p.Next.Type), p.Next.Key)
 	dst = binenc.AppendNumber(dst, uint64(len(p.Unchanged)))
 	for _, b := range p.Unchanged {
 		dst = binenc.AppendNumber(dst, uint64(b))
 	}
 	dst = binenc.Append(dst, AppendFingerprints(nil, p.Fingerprints))
+	if flags&runsFlag != 0 {
+		dst = p.appendRuns(dst)
+	}
 	return appendKeys(binenc.AppendNumber(dst, uint64(len(p.Keys))), p.Keys...)
+}
+
+func (p *Page) appendRuns(dst []byte) []byte {
+	dst = binenc.AppendNumber(binenc.AppendNumber(dst, p.Now), uint64(len(p.Runs)))
+	for _, run := range p.Runs {
+		dst = run.append(dst)
+	}
+	dst = binenc.AppendNumber(dst, uint64(len(p.Digests)))
+	for _, x := range p.Digests {
+		dst = appendDigest(binenc.AppendNumber(dst, uint64(x.Part)), x.Digest)
+	}
+	return dst
+}
+
+func (p *Page) readRuns(r *binenc.Reader) {
+	p.Now = r.Number()
+	for n := r.Number(); n > 0 && !r.Bad(); n-- {
+		p.Runs = append(p.Runs, readRun(r))
+	}
+	for n := r.Number(); n > 0 && !r.Bad(); n-- {
+		p.Digests = append(p.Digests, PartDigest{Part: int(min(r.Number(), MaxKeptParts)), Digest: readDigest(r)})
+	}
 }
 
 // ParsePage decodes the result of Page.Append.
 func ParsePage(b []byte) (p Page, err error) {
 	r := binenc.NewReader(b)
-	p.More = r.Byte() == 1
+	flags := r.Byte()
+	p.More = flags&moreFlag != 0
 	p.Next = raw.SnapshotCursor{Token: r.Number(), Type: r.Text(), Key: r.Text()}
 	for n := r.Number(); n > 0 && !r.Bad(); n-- {
 		p.Unchanged = append(p.Unchanged, readBucket(&r))
@@ -165,12 +223,23 @@ func ParsePage(b []byte) (p Page, err error) {
 	if err != nil {
 		return Page{}, err
 	}
+	if flags&runsFlag != 0 {
+		p.readRuns(&r)
+	}
 	count := r.Number()
 	p.Keys, err = parseKeys(r.Rest(), len(b), len(b)) // uncompressed, so its size is the limit
 	if err != nil || r.Bad() || count != uint64(len(p.Keys)) {
 		return Page{}, fmt.Errorf("%w: a page of %d bytes cannot be read", ErrDamaged, len(b))
 	}
 	return p, nil
+}
+
+// checkAdvance returns an error if a loop would ask for the page of q forever.
+func (p *Page) checkAdvance(q Query) error {
+	if p.More && PositionAt(p.Next).Compare(PositionAt(q.From)) <= 0 {
+		return fmt.Errorf("a member's page does not advance beyond token %016x; see: cluster members", q.From.Token)
+	}
+	return nil
 }
 
 // endsBefore reports whether a later page has the keys at a position.

@@ -83,7 +83,7 @@ func (r *reader) readBlock() error {
 		r.batch = binenc.NewReader(b)
 	case indexKind:
 		r.indexOffset = offset
-	case fingerprintsKind:
+	case fingerprintsKind, runsKind:
 	case endKind:
 		err = r.readEnd(b)
 	default:

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,13 +47,14 @@ type SaveOptions struct {
 // Saver saves one snapshot of a cluster.
 type Saver struct {
 	Head Head
-	// Progress is called after each page but the last, unless it is nil. keys is the number read so far.
+	// Progress is called after each page that another follows, unless it is nil. keys is the number read so far.
 	Progress func(keys, percent int)
 	// Count is called for each key that is written to the file, unless it is nil.
 	Count func(Key)
 
-	base *Index
-	now  func() time.Time
+	base     *Index
+	maxParts int // maxIndexParts, except in tests
+	now      func() time.Time
 }
 
 // NewSaver returns a Saver for the cluster with the current placement p. It fails with ErrBaseVersion if the
@@ -78,7 +80,7 @@ func NewSaver(p membership.Placement, o SaveOptions) (*Saver, error) {
 	default:
 		h.Base = &Base{ID: base.ID, File: o.BaseFile}
 	}
-	return &Saver{Head: h, base: o.Base, now: o.Now}, nil
+	return &Saver{Head: h, base: o.Base, maxParts: maxIndexParts, now: o.Now}, nil
 }
 
 // Save reads the cluster, and streams the snapshot to w. It returns the Index of the new file.
@@ -108,28 +110,44 @@ func (s *Saver) Save(ctx context.Context, src Source, running uint64, w io.Write
 }
 
 func (s *Saver) copyPages(ctx context.Context, src Source, running uint64, out *Writer) error {
+	if s.Progress != nil {
+		src = &reportingSource{Source: src, progress: s.Progress}
+	}
 	known := s.base.knownTo(s.Head)
 	q := NewQuery(raw.SnapshotQuery{Snapshot: running, Types: s.Head.SavedTypes}, known)
-	for keys := 0; ; {
+	write := func(_ context.Context, p *Page) error { return out.Write(p) }
+	if s.Head.hasRuns() {
+		write = s.newRunDiff(src, running, out).write
+	}
+	for {
+		q.ListsRuns = s.Head.hasRuns()
 		page, err := src.ReadChanges(ctx, q)
 		if err != nil {
 			return err
 		}
-		if err := out.Write(&page); err != nil || !page.More {
+		if err := cmp.Or(write(ctx, &page), page.checkAdvance(q)); err != nil || !page.More {
 			return err
-		}
-		if PositionAt(page.Next).Compare(PositionAt(q.From)) <= 0 {
-			// The loop would ask for the same page forever.
-			return fmt.Errorf("a member's page does not advance beyond token %016x; see: cluster members", q.From.Token)
 		}
 		previous := q.From.Token
 		q.From = page.Next
 		q = NewQuery(q.SnapshotQuery, known).narrowed(previous)
-		keys += len(page.Keys)
-		if s.Progress != nil {
-			s.Progress(keys, int(q.From.Token/(math.MaxUint64/100)))
-		}
 	}
+}
+
+// reportingSource calls Saver.Progress, also for the pages of runs.
+type reportingSource struct {
+	Source
+	progress func(keys, percent int)
+	keys     int
+}
+
+func (s *reportingSource) ReadChanges(ctx context.Context, q Query) (Page, error) {
+	page, err := s.Source.ReadChanges(ctx, q)
+	s.keys += len(page.Keys)
+	if err == nil && page.More {
+		s.progress(s.keys, int(page.Next.Token/(math.MaxUint64/100)))
+	}
+	return page, err
 }
 
 // savedTypes returns the types that a snapshot of the types only has, sorted.

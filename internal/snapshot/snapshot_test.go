@@ -102,7 +102,7 @@ func TestGolden(t *testing.T) {
 func TestDamage(t *testing.T) {
 	open := func(b []byte) error { _, _, err := read(b); return err }
 	check := func(b []byte) error { return Check(bytes.NewReader(b), int64(len(b))) }
-	for _, version := range []int{1, upgrade.BucketDigests} {
+	for _, version := range []int{1, upgrade.BucketDigests, upgrade.PartialBuckets} {
 		whole := write(t, Head{ID: "id", Began: began, ClusterVersion: version}, sample...)
 		testDamage(t, whole, open)
 		testDamage(t, whole, check)
@@ -183,8 +183,9 @@ func FuzzUnpack(f *testing.F) {
 }
 
 var samplePage = Page{
-	raw.SnapshotPage{Keys: sample, More: true, Next: raw.SnapshotCursor{Token: 1 << 63, Type: "kv", Key: "k"}},
-	[]Bucket{3}, sampleFingerprints,
+	SnapshotPage: raw.SnapshotPage{Keys: sample, More: true, Next: raw.SnapshotCursor{Token: 1 << 63, Type: "kv", Key: "k"}},
+	Unchanged:    []Bucket{3}, Fingerprints: sampleFingerprints,
+	Runs: []Run{sampleRun.Run}, Now: 7, Digests: []PartDigest{{Part: 1, Digest: sampleRun.parts[0].digest}},
 }
 
 func TestTruncatedPageIsRefused(t *testing.T) {
@@ -220,7 +221,7 @@ func TestFormatFollowsClusterVersion(t *testing.T) {
 	whole := write(t, Head{})[len(magic+formatOfVersion1):]
 	for want, b := range map[string][]byte{
 		"file format 1, which is older": append([]byte("chainmail snapshot 1\n"), whole...),
-		`file format "5"`:               append([]byte("chainmail snapshot 5\n"), whole...),
+		`file format "6"`:               append([]byte("chainmail snapshot 6\n"), whole...),
 		"cluster version 200":           write(t, Head{ClusterVersion: 200}),
 	} {
 		if _, _, err := read(b); !errors.Is(err, ErrVersion) || !strings.Contains(err.Error(), want) {

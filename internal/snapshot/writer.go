@@ -24,6 +24,7 @@ type Writer struct {
 
 	head         Head
 	end          End
+	file         int32 // see part.file
 	diff         differ
 	count        func(Key) // see Saver.Count
 	blockBytes   int
@@ -48,6 +49,8 @@ func NewWriter(w io.Writer, h Head, base *Index) *Writer {
 	if base == nil {
 		base = new(Index)
 		out.blockBytes = fullBlockBytes
+	} else {
+		out.file = base.file + 1
 	}
 	out.fingerprints = make([]Fingerprint, 0, len(base.fingerprints))
 	out.end.BaseSHA256 = base.End.SHA256
@@ -76,7 +79,7 @@ func (w *Writer) Close() error {
 	all := w.diff.finish(w.fingerprints)
 	w.end.SHA256 = w.sum.Sum(nil)
 	w.writeJSON(endKind, w.end)
-	w.index = newIndex(Info{Head: w.head, End: w.end, Bytes: w.bytes}, all)
+	w.index = newIndex(Info{Head: w.head, End: w.end, Bytes: w.bytes}, w.file, all)
 	return w.err
 }
 

@@ -92,7 +92,7 @@ const InheritedTokens = 5
 // An older member would not understand these requests.
 const TokenParts = 5
 
-// PartialBuckets is the cluster version from which an incremental snapshot may contain only the changed keys
+// PartialBuckets is the cluster version from which an incremental snapshot may contain only the changed records
 // of a large bucket. An older binary could not restore it.
 const PartialBuckets = 5
 
