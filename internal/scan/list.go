@@ -389,15 +389,20 @@ func (r *Scanner) askEach(ctx context.Context, c *listAttempt, ids []string, ask
 // membersToAsk chooses the members to ask for a listing of keys. It skips members that are down.
 // It also skips those that recently failed to answer, if the rest still form majorities.
 func (r *Scanner) membersToAsk(c *listAttempt) (ids, skipped []string) {
+	for id, until := range r.unresponsive.Range {
+		if !time.Now().Before(until.(time.Time)) { // otherwise a member that has left would stay for ever
+			r.unresponsive.CompareAndDelete(id, until)
+		}
+	}
 	var slow []string
 	for _, m := range c.placement.Members {
-		until, silent := r.unresponsive.Load(m.ID)
+		_, silent := r.unresponsive.Load(m.ID)
 		switch {
 		case !c.placement.Places(m.ID) && !c.placement.Keeps(m.ID):
 		case m.Down:
 			skipped = append(skipped, m.ID)
 			c.why[m.ID] = "it is down"
-		case silent && time.Now().Before(until.(time.Time)):
+		case silent:
 			slow = append(slow, m.ID)
 		default:
 			ids = append(ids, m.ID)
