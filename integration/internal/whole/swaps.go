@@ -57,6 +57,11 @@ func (w injector) runSwap(x Step, ring []int) bool {
 		return false
 	}
 	if x.Swap.Returns && !w.snapshot(victim).wantOnRing {
+		// A victim that has kept keys with one replica hands them over first, and exits again.
+		w.start(victim)
+		if !w.settle() {
+			return false
+		}
 		w.setWanted(victim, true)
 		w.start(victim)
 		w.submitWanted()
