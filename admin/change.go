@@ -103,11 +103,19 @@ type TransferLimits struct {
 // the leader replaces a change when a member dies or returns, and removed members have to hand over
 // their last copies and their votes.
 type Goal struct {
-	// Outcome is Done when the ring is as requested, and the removed members can be switched off. It
-	// is Aborted if the request was undone, and otherwise Running.
+	// Outcome is Done when the ring is as requested, and the removed members can be switched off; see
+	// Leavers. It is Aborted if the request was undone, and otherwise Running.
 	Outcome Outcome `json:"outcome"`
 	Change  string  `json:"change"`        // ID of the last change that has worked on it
 	Why     string  `json:"why,omitempty"` // what it waits for, or how it was undone
+}
+
+// Leavers tells which of the members that a change removes may be switched off now.
+type Leavers struct {
+	// Needed must not be switched off, and their data must be kept. They are on the ring, hand over their
+	// last copies or their vote, or are down with the only copies of some keys.
+	Needed   []string `json:"needed,omitempty"`
+	Released []string `json:"released,omitempty"` // may be switched off
 }
 
 // ChangeProgress is the progress of a change. The fields after Stage are set only for a running
@@ -116,6 +124,7 @@ type Goal struct {
 type ChangeProgress struct {
 	Change
 	Goal    Goal     `json:"goal"`
+	Leavers Leavers  `json:"leavers,omitzero"`
 	Version uint64   `json:"version"`         // the current placement version
 	Stage   string   `json:"stage"`           // of the active step: "stable", "copy" or "switch"
 	Step    string   `json:"step"`            // the active step, named as in PlannedStep, or "release ID"
@@ -157,11 +166,14 @@ type ProgressError struct {
 	Member string        `json:"member"`  // the member that failed
 	Seen   string        `json:"seen_by"` // the member that noticed
 	What   string        `json:"what"`    // the text of the error
-	Age    time.Duration `json:"age_ns"`  // time since the error
+	Age    time.Duration `json:"age_ns"`  // time since the error; 0 if it lasts
 }
 
 // String returns the error in one line, with the member that noticed it and its age.
 func (e ProgressError) String() string {
+	if e.Age == 0 {
+		return fmt.Sprintf("%s: %s, seen by %s now", e.Member, e.What, e.Seen)
+	}
 	return fmt.Sprintf("%s: %s, seen by %s %s ago", e.Member, e.What, e.Seen, e.Age.Round(100*time.Millisecond))
 }
 

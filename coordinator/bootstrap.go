@@ -605,7 +605,7 @@ func (c *leader) initCluster(p *membership.Placement) {
 	if len(p.Founders) == 0 || slices.ContainsFunc(p.Founders, isUnregistered) {
 		return
 	}
-	q := membership.ChangeCommand{Add: p.Founders, ExpectVersion: p.Version, Key: "bootstrap",
+	q := membership.ChangeCommand{Add: p.Founders, ExpectVersion: p.Version, Key: membership.FirstRingKey,
 		By: c.cfg.Self.ID, Why: "first members"}
 	c.tryPropose("place the first members", membership.Command{Change: &q})
 }

@@ -219,6 +219,9 @@ func (c *cli) submit(ctx context.Context, cl *api.Client, q admin.ChangeRequest)
 }
 
 func (c *cli) printChangeID(ch membership.Change) error {
+	if ch.Outcome == membership.Running && len(ch.Remove) > 0 {
+		c.say("%s yet; to learn when you may: cluster change watch %s", api.NeededText(ch.Remove), ch.ID)
+	}
 	return c.Print(ch, func(w io.Writer) { fmt.Fprintln(w, ch.ID) })
 }
 
@@ -249,7 +252,7 @@ func removedMembers(p admin.ChangePlan) []string {
 func changeStatusCmd(c *cli) *cobra.Command {
 	cmd := newCommand("status [ID]", cobra.MaximumNArgs(1), "Show the progress of a change")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-		p, err := cl.Progress(ctx, changeID(args))
+		p, err := progressOf(ctx, cl, changeID(args))
 		return c.printResult(p, err, func(w io.Writer) { progressTable(w, p) })
 	})
 	return cmd
@@ -275,9 +278,14 @@ func changeTable(w io.Writer, ch membership.Change) {
 
 func progressTable(w io.Writer, p admin.ChangeProgress) {
 	changeTable(w, p.Change)
+	leaverRows(w, p.Leavers)
+	if p.EndedAt != 0 && p.Goal.Outcome == membership.Running {
+		fmt.Fprintf(w, "not finished\t%s\n", p.Goal.Why)
+	}
 	if p.EndedAt == 0 {
 		fmt.Fprintf(w, "stage\t%s of the step %s\n", p.Stage, p.Step)
 		fmt.Fprintf(w, "chain\t%s\n", plural.List(p.Chain, ", "))
+		inheritanceRows(w, p.Inherits)
 	}
 	if p.TimeLeft > 0 {
 		fmt.Fprintf(w, "time left\tabout %s\n", p.TimeLeft.Round(time.Second))
@@ -391,6 +399,9 @@ func (c *cli) followChange(ctx context.Context, cl *api.Client, id string) (admi
 			}
 			return resultOf(requested, p.Change), nil
 		}
+		if needed := requested.Leavers.Needed; last == "" && len(needed) > 0 {
+			c.say("%s yet; this command tells when you may", api.NeededText(needed))
+		}
 		line, rest := watchLine(p)
 		switch {
 		case tty:
@@ -424,7 +435,7 @@ func resultOf(p admin.ChangeProgress, last membership.Change) admin.ChangeProgre
 func (c *cli) pollChange(ctx context.Context, cl *api.Client, id string) (admin.ChangeProgress, error) {
 	for left := len(cl.Endpoints()); ; left-- {
 		q, cancel := context.WithTimeout(ctx, c.timeout)
-		p, err := cl.Progress(q, id) // after a failure, the client begins with another endpoint
+		p, err := progressOf(q, cl, id) // after a failure, the client begins with another endpoint
 		cancel()
 		if left <= 1 || !errors.Is(err, context.DeadlineExceeded) {
 			return p, err
@@ -462,7 +473,10 @@ func watchLine(p admin.ChangeProgress) (line, rest string) {
 
 // printOutcome prints a change that has ended. It returns an error unless its goal is reached.
 func (c *cli) printOutcome(p admin.ChangeProgress) error {
-	if err := c.Print(p.Change, func(w io.Writer) { changeTable(w, p.Change) }); err != nil {
+	if err := c.Print(p.Change, func(w io.Writer) {
+		changeTable(w, p.Change)
+		leaverRows(w, p.Leavers)
+	}); err != nil {
 		return err
 	}
 	if p.Goal.Outcome != membership.Done {
@@ -512,7 +526,10 @@ func steerCmd(c *cli, what, short string) *cobra.Command {
 		ctx, done := c.afterConfirm(ctx)
 		defer done()
 		ch, err := api.SteerChange.At(p.ID+":"+what).Call(ctx, cl, nil)
-		return c.printResult(ch, err, func(w io.Writer) { changeTable(w, ch) })
+		return c.printResult(ch, err, func(w io.Writer) {
+			changeTable(w, ch)
+			leaverRows(w, p.Leavers) // none of these actions releases a member at once
+		})
 	})
 	return cmd
 }

@@ -47,7 +47,7 @@ func leaveCmd(c *cli) *cobra.Command {
 				return err
 			}
 			if !*wait {
-				c.say("member %s is leaving; to follow it, run: cluster change watch", s.Member)
+				c.say("member %s is leaving, so do not switch it off yet; to follow it, run: cluster change watch", s.Member)
 				return nil
 			}
 			ctx, cancel := c.withExplicitTimeout(cmd)
@@ -114,7 +114,7 @@ func (c *cli) waitGone(ctx context.Context, cl *api.Client, d departure) error {
 	})
 	switch {
 	case err == nil:
-		c.say("member %s has left", d.member)
+		c.say("member %s has left, and may be switched off", d.member)
 	case errors.Is(err, context.DeadlineExceeded):
 		return fail(exitGaveUp, "cluster change watch", "member %s has not left after %s; the change continues", d.member, c.timeout)
 	case errors.Is(err, api.ErrNoEndpoint):

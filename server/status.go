@@ -121,6 +121,10 @@ func statusTable(w io.Writer, s api.Status) {
 	if s.Running != nil {
 		fmt.Fprintf(w, "change\t%s, step %d of %d\n", s.Running.ID, s.Running.StepDone+1, s.Running.Steps)
 	}
+	if last := s.LastChange; last != nil {
+		fmt.Fprintf(w, "last change\t%s\n", oneLine(endingText(*last)))
+		leaverRows(w, last.Leavers)
+	}
 	listRows(w, "", s.Waiting)
 }
 

@@ -165,7 +165,7 @@ func (t *targetChange) printRing(p *membership.Placement) error {
 	if t.isDetached {
 		return t.cli.printChangeID(last)
 	}
-	return t.cli.Print(last, func(io.Writer) {})
+	return t.cli.Print(last, func(w io.Writer) { leaverRows(w, p.Leavers(last)) })
 }
 
 // sayWaiting says what the command waits for, unless it has just said the same.
@@ -193,7 +193,7 @@ func (t *targetChange) stoppedWaiting(cause error) error {
 func otherHolders(p *membership.Placement, named []string) []string {
 	ids := slices.Concat(p.Wanted(), p.Founders)
 	for _, m := range p.Members {
-		if p.Places(m.ID) || p.Keeps(m.ID) || m.State == membership.Draining {
+		if p.Needs(m.ID) {
 			ids = append(ids, m.ID)
 		}
 	}

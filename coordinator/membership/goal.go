@@ -9,6 +9,9 @@ import (
 	"chainmail/internal/plural"
 )
 
+// FirstRingKey is the idempotency key of the change that puts the founders on the ring.
+const FirstRingKey = "bootstrap"
+
 // Goal returns how far the request behind a change is fulfilled. It returns false if the placement
 // does not have the change.
 func (p *Placement) Goal(id string) (admin.Goal, bool) {
@@ -101,8 +104,26 @@ func (p *Placement) removedBy(own Change) []string {
 	return idsOf(p.Members, func(m Member) bool { return !slices.Contains(own.Members, m.ID) })
 }
 
-// IsHandingOver reports whether a removed member must not be switched off yet. It has left only when
-// it has neither copies nor a vote.
+// Leavers returns which of the members that a change removes may be switched off now.
+func (p *Placement) Leavers(ch Change) (l admin.Leavers) {
+	for _, id := range ch.Remove {
+		if p.Needs(id) {
+			l.Needed = append(l.Needed, id)
+		} else {
+			l.Released = append(l.Released, id)
+		}
+	}
+	return l
+}
+
+// Needs reports whether the cluster depends on a member or on its data. Any other one may be switched off.
+func (p *Placement) Needs(id string) bool {
+	m, _ := p.Member(id)
+	return p.Places(id) || p.Keeps(id) || m.State == Draining
+}
+
+// IsHandingOver reports whether a removed member is still needed, and is about to leave. It has left only
+// when it has neither copies nor a vote.
 func (p *Placement) IsHandingOver(m Member) bool {
 	isOffAlready := m.Down && p.Keeps(m.ID) // it stays listed until it is back, or is declared lost
 	return m.State == Draining && !hasReturned(m) && !isOffAlready

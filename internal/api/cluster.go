@@ -62,6 +62,8 @@ type Status struct {
 	Newest  int                `json:"newest_cluster_version"`
 	Running *membership.Change `json:"running,omitempty"`
 	Waiting []string           `json:"waiting,omitempty"`
+	// LastChange is the last change, with its goal and its leavers. It is nil while one is running.
+	LastChange *admin.ChangeProgress `json:"last_change,omitempty"`
 	// StoreMissing lists the members that have started without a store that is still needed.
 	StoreMissing []string `json:"store_missing,omitempty"`
 	// Away lists the members that have left, but return to the ring when they are started again.
@@ -104,6 +106,11 @@ func (h *clusterHandlers) statusNow(ctx context.Context, activity admin.Overview
 	out.Newest = u.Newest
 	if p.Running != nil {
 		out.Running = &p.Changes()[0]
+	} else {
+		for last := range endings(p) {
+			out.LastChange = &last
+			break
+		}
 	}
 	for _, c := range out.Checks {
 		out.Ready = out.Ready && c.OK

@@ -243,6 +243,9 @@ func (l *problemList) addRing(f facts) {
 	} else if f.Running != nil {
 		l.add(levelNotice, describeChange(*f.Running), "")
 	}
+	if ids := f.departing(); len(ids) > 0 {
+		l.add(levelNotice, subjectOf(ids)+" leaving, and still needed", NeededText(ids)+" yet; see: cluster change watch")
+	}
 	if f.placement.RemovalsSuspended {
 		l.add(levelNotice, "automatic removals are suspended", "after the maintenance: cluster removals resume")
 	}
@@ -288,6 +291,17 @@ func (l *problemList) addPrograms(f facts) {
 func (f facts) needed(matches func(admin.MemberStatus) bool) (ids []string) {
 	for _, m := range f.activity.Members {
 		if !m.Down && f.placement.Places(m.ID) && matches(m) {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// departing returns the members that are up and were asked to leave, and must not be switched off yet.
+func (f facts) departing() (ids []string) {
+	for _, m := range f.placement.Members {
+		wasAsked := m.Cause == membership.CauseRequested || m.Cause == membership.CauseShutdown
+		if wasAsked && !m.Down && f.placement.Needs(m.ID) {
 			ids = append(ids, m.ID)
 		}
 	}

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,6 +25,8 @@ type Overview struct {
 	Fields map[string][]StateField `json:"fields"`
 	// Totals has the types that have keys. It is nil if no member has sent its counts.
 	Totals []admin.TypeTotal `json:"totals"`
+	// Endings has the last change if it has ended, and the earlier ones that have leavers, newest first.
+	Endings []admin.ChangeProgress `json:"endings,omitempty"`
 	admin.Overview
 }
 
@@ -97,6 +100,7 @@ func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {
 	all, err := h.node.Admin().Overview(ctx)
 	out := Overview{Status: h.statusNow(ctx, all), Overview: all, Totals: <-totals,
 		Types: h.types.typeNames(), Workflows: h.types.workflows(), Topics: h.types.topics(), Fields: h.types.fields()}
+	out.Endings = slices.Collect(endings(h.coord.Placement()))
 	out.Health = out.Status.summary()
 	return out, err
 }

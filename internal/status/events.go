@@ -103,6 +103,8 @@ func differences(old, p *membership.Placement) (out []string) {
 		case m.Nonce != 0 && m.Nonce != o.Nonce:
 			// A member registers a new nonce each time that it refuses a copy of its store.
 			add("a process with a copy of the store of member %s was refused", m.ID)
+		case m.State == membership.Left:
+			// It is meant to stop, so that is no failure.
 		case o.Phase != m.Phase && !m.Down:
 			// The phase stopped also marks a member as down, which the next case reports instead.
 			add("member %s is %s", m.ID, m.Phase)

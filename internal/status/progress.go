@@ -30,6 +30,7 @@ func (r *Reporter) progress(ctx context.Context, id string, members []admin.Memb
 	}
 	out := admin.ChangeProgress{Change: ch, Version: p.Version, Stage: p.Stage.String()}
 	out.Goal, _ = p.Goal(ch.ID)
+	out.Leavers = p.Leavers(ch)
 	if all := p.Changes(); len(all) == 0 || all[0].ID != ch.ID {
 		// The steps and waits in the placement belong to the newest change only.
 		return out, nil

@@ -344,6 +344,10 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 	}
 	// Check its vote before its copies, because the last two answers allow ending the process.
 	votes, others, down := v.votes(m.ID)
+	help := "its process may be ended"
+	if v.p.Needs(m.ID) {
+		help = "let it finish; only if it hangs, its process may be ended, because a majority of the others has its copies"
+	}
 	switch up := others - len(down); {
 	case votes && up <= others/2 && len(down) > 0: // the others have no majority among themselves
 		for _, id := range down {
@@ -356,10 +360,10 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 		return one("do not end its process: the leader is about to take its vote",
 			"it was removed, and the log has no majority without its vote yet")
 	case s.Reachable && s.Orphans+s.Activations > 0:
-		return one("the others have its copies, so its process may be ended", "it was removed, and still has %s and %s",
+		return one(help, "it was removed, and still has %s and %s",
 			plural.Of(s.Orphans, "copy", "copies"), plural.Of(s.Activations, "activation", "activations"))
 	}
-	return one("its process may be ended", "it was removed, and has not ended yet")
+	return one(help, "it was removed, and has not ended yet")
 }
 
 // votes reports whether a member is a Raft voter. It also returns the number of other voters, and

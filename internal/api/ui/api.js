@@ -5,6 +5,7 @@ import { useEffect, useState } from "./lib/hooks.js";
 const tokenItem = "chainmail-token"; // in the session's storage, which ends with the tab
 const timeoutMs = 15000;
 const retryMs = 2000; // after a read has failed for a reason that may pass
+const watchSeconds = 10; // of a blocking query; less than timeoutMs
 const allowedRefreshMs = 10000; // the token file may change at any time
 
 /**
@@ -132,6 +133,34 @@ export function useLoad(load, path, intervalOf = () => 0) {
     return () => { isObsolete = true; clearTimeout(timer); reloaders.delete(reloadPart); };
   }, [path, reloads]);
   return result.path === path ? result : {};
+}
+
+/**
+ * useWatch returns the latest answer of a blocking query, which is kept after an error. Unlike useLoad,
+ * it gets a state that the member has for only a moment.
+ * @param {string | undefined} path undefined: nothing is asked
+ * @param {(data: object) => boolean} isUrgent whether to go on in a hidden tab, since each takes one of a few connections
+ */
+export function useWatch(path, isUrgent) {
+  const [latest, setLatest] = useState();
+  useEffect(() => {
+    let isObsolete = false;
+    const read = async response => ({ data: await response.json(), index: Number(response.headers.get("X-Cluster-Index")) });
+    const watch = async () => {
+      for (let last = { index: 0 }; !isObsolete;) {
+        const began = Date.now();
+        const answer = await request(`${path}?index=${last.index}&wait=${watchSeconds}s`, read).catch(() => last);
+        if (!isObsolete) setLatest(answer.data);
+        // A member that is stopping answers at once.
+        if (answer.index === last.index && Date.now() - began < retryMs) await new Promise(wake => setTimeout(wake, retryMs));
+        last = answer;
+        if (document.hidden && !(last.data && isUrgent(last.data))) await new Promise(requestAnimationFrame);
+      }
+    };
+    if (path) watch();
+    return () => { isObsolete = true; };
+  }, [path]);
+  return latest;
 }
 
 /**

@@ -1,8 +1,9 @@
 // The running change of members, and the plan for a new one.
 
 import { defineAction, Verdict } from "./actions.js";
-import { post, useLoad } from "./api.js";
+import { post, useLoad, useWatch } from "./api.js";
 import { Dialog, html, useState } from "./components.js";
+import { Leavers } from "./endings.js";
 import { bytes, count, duration, few, percent, short } from "./format.js";
 
 // A member that is up may only be busy. So the advice to remove it is shown only after this time.
@@ -21,10 +22,21 @@ const submit = defineAction("submit", ({ answer: change, overview }) => html`
   <${Verdict}>The change ${change.id} has begun<//>
   ${overview && change.remove?.includes(overview.status.member) && html`<${Departure} overview=${overview} removed=${change.remove} />`}`);
 
-/** isDeparting reports whether the member that serves the page is being removed. */
-export function isDeparting({ status, members, change }) {
-  const state = members.find(m => m.id === status.member)?.state;
-  return ["leaving", "draining", "left"].includes(state) || Boolean(change?.remove?.includes(status.member));
+const departingStates = ["leaving", "draining", "left"];
+
+/**
+ * useDeparture tells whether the member that serves the page is being removed, and whether it has left. It
+ * stops a moment after that, which is too soon for the next overview.
+ * @returns {{isDeparting?: boolean, hasLeft?: boolean}}
+ */
+export function useDeparture(overview) {
+  const isAnyDeparting = ({ members }) => members?.some(m => departingStates.includes(m.state));
+  const placement = useWatch(overview && "placement", isAnyDeparting);
+  if (!overview) return {};
+  const { status, change } = overview;
+  const { members, departed } = placement?.version >= status.version ? placement : overview;
+  const state = departed?.some(d => d.member === status.member) ? "left" : members?.find(m => m.id === status.member)?.state;
+  return { isDeparting: departingStates.includes(state) || Boolean(change?.remove?.includes(status.member)), hasLeft: state === "left" };
 }
 
 /** Departure warns that the page will stop working. */
@@ -47,6 +59,7 @@ export function Change({ change, mayChange }) {
   const toggle = change.paused ? "Resume" : "Pause";
   return html`<section id="change" aria-label="Running change">
     <${Chain} ...${change} />
+    <${Leavers} ...${change.leavers} />
     <ul class="reasons">${reasonsOf(change).map(text => html`<li>${text}</li>`)}</ul>
     ${mayChange && html`<p class="actions">
       <button id="pause" onClick=${() => steer(change.id, toggle)}>${toggle}</button>
@@ -61,18 +74,24 @@ export function Change({ change, mayChange }) {
 
 function Chain({ add, remove, chain, step, stage, steps_done }) {
   const all = [...(add ?? []).map(id => "+" + id), ...(remove ?? []).map(id => "-" + id)];
-  const done = all.filter(s => !chain?.includes(s)).slice(0, steps_done);
+  const remaining = (chain ?? []).flatMap(s => s.split(" "));
+  const done = steps_done ? all.filter(s => !remaining.includes(s)) : [];
+  const isListable = done.length <= 3 && done.length === (steps_done ?? 0); // a swap is one step for two members
   const active = (step ?? "").split(" "); // members that are down may leave together
   const note = { copy: ", copying", switch: ", switching" }[stage];
   return html`<ol class="chain">
-    ${(done.length > 3 ? [`${done.length} done`] : done).map(s => html`<li class="done">${stepText(s)}</li>`)}
+    ${(isListable ? done : [`${steps_done} done`]).map(s => html`<li class="done">${stepText(s)}</li>`)}
     ${few(chain ?? [], 5).map((s, i) => i === 0 || active.includes(s)
       ? html`<li class="now" aria-current="step">${stepText(s)}${note}</li>`
       : html`<li>${stepText(s)}</li>`)}
   </ol>`;
 }
 
-function reasonsOf({ time_left_ns, waiting, filling, errors }) {
+/** @param {Object<string, string>} [inherits] the leaver of each new member that inherits its tokens */
+const swapsOf = (inherits = {}) => few(Object.entries(inherits).map(([heir, leaver]) =>
+  `${heir} inherits the tokens of ${leaver}, and takes over its copies in one step`));
+
+function reasonsOf({ time_left_ns, inherits, waiting, filling, errors }) {
   const waits = (waiting ?? []).map(w => {
     const needsAdvice = w.down || !w.member || w.for_ns >= adviceDelayNs;
     return (w.member && `Waiting for ${w.member}: `) + w.why + (needsAdvice ? `, for ${duration(w.for_ns)}; ${w.help}` : "");
@@ -82,8 +101,10 @@ function reasonsOf({ time_left_ns, waiting, filling, errors }) {
     .sort((a, b) => a.copied - b.copied)
     .map(f => `${f.id} has copied ${percent(f.copied)} of its ranges, ${short(f.keys)} keys` +
       (f.keys_left > 0 ? `, about ${short(f.keys_left)} left` : ""));
-  const failures = (errors ?? []).map(e => `Last error of ${e.member}, ${duration(e.age_ns)} ago: ${e.what}`);
-  return [...time_left_ns ? [`About ${duration(time_left_ns)} left`] : [], ...few(waits), ...few(fills), ...few(failures)];
+  const failures = (errors ?? []).map(e =>
+    e.age_ns ? `Last error of ${e.member}, ${duration(e.age_ns)} ago: ${e.what}` : `Error of ${e.member}: ${e.what}`);
+  const timeLeft = time_left_ns ? [`About ${duration(time_left_ns)} left`] : [];
+  return [...timeLeft, ...swapsOf(inherits), ...few(waits), ...few(fills), ...few(failures)];
 }
 
 async function loadPlan(body) {
@@ -122,13 +143,14 @@ export function PlanDialog({ overview, onClose }) {
   <//>`;
 }
 
-function Plan({ steps, estimate, checks, overview }) {
+function Plan({ steps, inherits, estimate, checks, overview }) {
   // These include the members that the running change removes.
   const leaving = steps.flatMap(s => s.step.split(" ")).filter(s => s.startsWith("-")).map(s => s.slice(1));
   return html`
     <p>${count(steps.length, "step", "steps")}: ${few(steps.map(s => stepText(s.step)), 8).join(", ")}</p>
+    ${swapsOf(inherits).map(text => html`<p>${text}.</p>`)}
     <p>${estimate ? estimateText(estimate) : "It is not known how much moves."}</p>
-    ${leaving.length > 0 && html`<p>Then these processes will end: ${few(leaving, 8).join(", ")}.</p>`}
+    ${leaving.length > 0 && html`<p>Then these processes will end: ${few(leaving, 8).join(", ")}. Keep their machines on until the console says that they may be switched off.</p>`}
     ${leaving.includes(overview.status.member) && html`<${Departure} overview=${overview} removed=${leaving} />`}
     ${checks.filter(c => !c.ok).map(c => html`<p class=${!c.warning && "wrong"}>${c.why}</p>`)}`;
 }

@@ -4,9 +4,11 @@ import { useAllowed } from "./api.js";
 import { Change, PlanDialog } from "./change.js";
 import { Charts } from "./charts.js";
 import { html, KeyLink, Section, Table, Time, useState, useTitle } from "./components.js";
+import { Endings } from "./endings.js";
 import { bytes, count, duration, number, percent } from "./format.js";
 
-export function ClusterPage({ overview, isStale }) {
+// isGone means that the member has stopped during its own removal, so that its last word on changes would mislead.
+export function ClusterPage({ overview, isStale, isGone }) {
   const mayChange = useAllowed().data?.change_members && !isStale;
   const link = key => html`<${KeyLink} overview=${overview} of=${key} />`;
   return html`
@@ -14,7 +16,8 @@ export function ClusterPage({ overview, isStale }) {
       <${OtherProblems} problems=${overview.status.problems?.slice(1) ?? []} />
       <${LastBackup} backup=${overview.status.backup} />
     <//>`}
-    ${overview.change && html`<${Change} change=${overview.change} mayChange=${mayChange} />`}
+    ${!isGone && overview.change && html`<${Change} change=${overview.change} mayChange=${mayChange} />`}
+    ${!isGone && html`<${Endings} key=${overview.status.cluster_id} overview=${overview} />`}
     ${overview.status.cluster_id && html`
       <${Charts} at=${overview.at} load=${overview.load} />
       <${Members} overview=${overview} mayChange=${mayChange} />

@@ -5,7 +5,7 @@
 import { Receipts } from "./actions.js";
 import { ActorPage, KeysPage, TypesPage } from "./actors.js";
 import { decode, get, getToken, reload, setToken, useLoad } from "./api.js";
-import { Departure, Elsewhere, isDeparting } from "./change.js";
+import { Departure, Elsewhere, useDeparture } from "./change.js";
 import { ClusterPage, Health, splitProblem } from "./cluster.js";
 import { Dialog, html, Problem, Title, useState } from "./components.js";
 import { useHash } from "./history.js";
@@ -36,6 +36,7 @@ function parseRoute(hash) {
 function Console() {
   const { path, section, Page, ...route } = parseRoute(useHash());
   const { data: overview, error } = useLoad(get, "overview", last => last?.change ? 1000 : 2000);
+  const departure = useDeparture(overview);
   const isCurrent = overview && !error;
   const needsAttention = isCurrent && Page !== ClusterPage && overview.health.level !== "good";
   return html`
@@ -48,21 +49,22 @@ function Console() {
     </header>
     ${needsAttention && html`
       <a href="#/cluster" class="status" data-level=${overview.health.level}>${splitProblem(overview.health.text)[0]}</a>`}
-    ${isCurrent && isDeparting(overview) && html`<div id="departure"><${Departure} overview=${overview} /></div>`}
+    ${isCurrent && departure.isDeparting && html`<div id="departure"><${Departure} overview=${overview} /></div>`}
     <${Receipts} overview=${overview} />
     ${!overview && !error && html`<${Health} text="Connecting" />`}
-    ${error && html`<${Outage} error=${error} overview=${overview} />`}
+    ${error && html`<${Outage} error=${error} overview=${overview} ...${departure} />`}
     ${overview && html`<main key=${path} class=${error && "stale"}>
-      <${Page} ...${route} overview=${overview} isStale=${Boolean(error)} />
+      <${Page} ...${route} overview=${overview} isStale=${Boolean(error)} isGone=${error && departure.isDeparting} />
       <${Footer} ...${overview} />
     </main>`}`;
 }
 
 /**
  * Outage tells why there is no current overview.
- * @param {{error: import("./api.js").Failure, overview?: object}} props overview is the last one, if any
+ * @param {{error: import("./api.js").Failure, overview?: object, isDeparting?: boolean, hasLeft?: boolean}} props
+ * overview is the last one, if any; for the others, see useDeparture
  */
-function Outage({ error, overview }) {
+function Outage({ error, overview, isDeparting, hasLeft }) {
   if (error.status === 401) {
     // A word processor or a chat changes quotes, and adds characters that cannot be seen.
     const odd = getToken().match(/[^ -~]/u)?.[0].codePointAt().toString(16).toUpperCase().padStart(4, "0");
@@ -70,16 +72,25 @@ function Outage({ error, overview }) {
     return html`<${Health} text=${getToken() ? "The token is not valid" : "A token is needed"} />
       <${Problem} id="problem" error=${{ message: error.message, hint }} />`;
   }
-  const hasLeft = overview && isDeparting(overview); // other errors than transient ones leave no overview
-  if (!error.isUnreachable && !hasLeft) {
+  if (!error.isUnreachable && !isDeparting) { // other errors than transient ones leave no overview
     const isForbidden = error.status === 403;
     return html`<${Health} level=${!isForbidden && "bad"} text=${isForbidden ? "You may not see this" : "There is no overview"} />
       <${Problem} id="problem" error=${error} />`;
   }
+  const id = overview?.status.member;
+  let health = { level: "bad", text: "This member does not answer" };
+  if (hasLeft) {
+    health = { level: "good", text: `Member ${id} has left, and may be switched off` };
+  } else if (isDeparting) {
+    health = {
+      level: "warning",
+      text: `Member ${id} was leaving, and has stopped answering before it has left`,
+      next: `do not switch off or erase ${id}, until the page of another member says that you may`,
+    };
+  }
   return html`
-    <${Health} level=${hasLeft ? "warning" : "bad"}
-      text=${hasLeft ? `Member ${overview.status.member} was leaving, and has stopped` : "This member does not answer"} />
-    <p id="problem" class=${hasLeft ? "notice" : "problem"} role="alert">
+    <${Health} ...${health} />
+    <p id="problem" class=${hasLeft ? "notice" : "problem"} data-level=${hasLeft && "good"} role="alert">
       <span>${!hasLeft && `${error.message} The page keeps trying. `}
       ${overview && html`What you see is out of date. <${Elsewhere} overview=${overview} />`}</span>
     </p>`;
