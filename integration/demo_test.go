@@ -30,8 +30,10 @@ type verdict struct {
 	Verified     int                `json:"verified_rows"`
 	Transfers    map[string]int     `json:"transfers"`
 	Pause        map[string]float64 `json:"pause_ms"`
+	Quiet        map[string]float64 `json:"quiet_ms"`
 	Changes      []struct {
 		ID, Kind string
+		Steps    []string
 		Seconds  float64
 		Waited   map[string]float64 `json:"waited_ms"`
 		Keys     int                `json:"keys_moved"`
@@ -71,9 +73,16 @@ func TestDemo(t *testing.T) {
 			t.Errorf("%s: nobody asked anything meanwhile", c.Kind)
 		}
 	}
-	want := []string{"replace", "restart", "restart", "restart", "restart", "restart", "kill leader", "remove dead", "leave"}
+	want := []string{"replace", "swap", "restart", "restart", "restart", "restart", "restart", "kill leader", "remove dead", "leave"}
 	if !slices.Equal(kinds, want) || v.Changes[0].Keys < 10000 || v.Changes[0].Bytes < 1<<20 || len(v.Members) != 3 {
-		t.Errorf("%v instead of %v; %+v", kinds, want, v)
+		t.Fatalf("%v instead of %v; %+v", kinds, want, v)
+	}
+	chain, swap := v.Changes[0].Steps, v.Changes[1].Steps
+	if !slices.Equal(chain, []string{"+m4", "+m5", "+m6", "-m1"}) || !slices.Equal(swap, []string{"+m7 -m2"}) {
+		t.Errorf("got the steps %q and %q, want a chain and a swap", chain, swap)
+	}
+	if v.Quiet["p99"] <= 0 {
+		t.Errorf("got %v ms without an event, want a p99", v.Quiet)
 	}
 	t.Logf("%d writes, errors %v, pauses %v ms, %.0f s", v.Acknowledged, v.Errors, v.Pause, v.Seconds)
 	if p := v.Pause["p99"]; p > 1000 { // the goal is 100 ms, but machines that run tests are busy

@@ -66,16 +66,18 @@ type demo struct {
 	verdict   Verdict
 	windows   []*load.Window // latency measurement windows, one for each of verdict.Events
 	planned   []*load.Window // the windows of planned events, which should not delay callers
+	quiet     []*load.Window // the windows without an event, for comparison
 	began     time.Time
 	plan      []phase
 	phase     atomic.Pointer[running]
+	steps     map[string][]string // of the changes that the demo has submitted, by their ID
 	moved     moved
 	watchdog  *watchdog
 }
 
 // Run runs the demo. The verdict is complete only if the error is nil.
 func Run(ctx context.Context, opt Options) (Verdict, error) {
-	d := &demo{opt: opt, began: time.Now()}
+	d := &demo{opt: opt, began: time.Now(), steps: map[string][]string{}}
 	d.verdict.Errors = map[string]int64{}
 	d.verdict.Events = []Event{}
 	if err := d.input(); err != nil {
@@ -170,7 +172,10 @@ func (d *demo) run(ctx context.Context) error {
 		{phase{"start members", 1}, func(ctx context.Context) error { return d.start(ctx, n) }},
 		{phase{"import rows", 10}, d.importRows},
 		{phase{"start callers and workflows", 2}, d.startLoad},
-		{phase{"add three members and remove one", 16}, func(ctx context.Context) error { return d.replace(ctx, "m1") }},
+		// Two more will go, and three replicas must remain.
+		{phase{"add three members and remove one", 16}, func(ctx context.Context) error { return d.replace(ctx, "replace", "m1", 3) }},
+		// The ring now has more members than replicas, so the new member inherits the tokens of the old one.
+		{phase{"swap m2 for a new member", 4}, func(ctx context.Context) error { return d.replace(ctx, "swap m2", "m2", 1) }},
 		{phase{"restart every member", 12}, d.restartAll},
 		{phase{"kill the leader and start it again", 4}, d.killLeader},
 		{phase{"kill m3 and remove it", 6}, func(ctx context.Context) error { return d.removeDead(ctx, "m3") }},
@@ -288,7 +293,17 @@ func (d *demo) startLoad(ctx context.Context) error {
 	d.transfers = startTransfers(ctx, d.client)
 	d.load.Store(load.Start(ctx, load.Config{Endpoints: d.endpoints(), Counters: counters, Rows: d.rows,
 		Writers: workers, Readers: workers, Interval: requestInterval, Deadline: requestTimeout, Seed: 1}))
-	return d.waitRequests(ctx, 1000)
+	if err := d.waitRequests(ctx, 300); err != nil { // the first requests open connections
+		return err
+	}
+	return d.measureQuiet(ctx, 700)
+}
+
+// measureQuiet measures the callers' latency in n requests without an event.
+func (d *demo) measureQuiet(ctx context.Context, n int64) error {
+	d.quiet = append(d.quiet, d.load.Load().Open())
+	defer d.load.Load().Shut()
+	return d.waitRequests(ctx, n)
 }
 
 // waitRequests waits until n more requests of the load have succeeded.
@@ -303,17 +318,17 @@ func (d *demo) waitRequests(ctx context.Context, n int64) error {
 	return nil
 }
 
-// replace adds three members and removes one in one change. Two more will go, and three replicas must remain.
-func (d *demo) replace(ctx context.Context, gone string) error {
+// replace adds n members and removes one in one change, as an event of the given kind.
+func (d *demo) replace(ctx context.Context, kind, gone string, n int) error {
 	var add []string
-	for range 3 {
+	for range n {
 		m, err := d.startMember(ctx, clusterAddrs(d.live))
 		if err != nil {
 			return err
 		}
 		add = append(add, m.ID)
 	}
-	return d.event(ctx, "replace", true, func(ctx context.Context) (string, error) {
+	return d.event(ctx, kind, true, func(ctx context.Context) (string, error) {
 		id, err := d.change(ctx, admin.ChangeRequest{Add: add, Remove: []string{gone}, By: "demo"})
 		if err != nil {
 			return id, err
@@ -353,15 +368,22 @@ func (d *demo) event(ctx context.Context, kind string, planned bool, do func(ctx
 	after := d.moved.sum()
 	d.windows = append(d.windows, w)
 	d.verdict.Events = append(d.verdict.Events,
-		Event{ID: id, Kind: kind, Seconds: took.Seconds(), Keys: after[0] - before[0], Bytes: after[1] - before[1]})
+		Event{ID: id, Kind: kind, Steps: d.steps[id], Seconds: took.Seconds(), Keys: after[0] - before[0], Bytes: after[1] - before[1]})
 	return nil
 }
 
-// change submits a change and waits until it is done.
+// change submits a change, notes its steps, and waits until it is done.
 func (d *demo) change(ctx context.Context, q admin.ChangeRequest) (id string, err error) {
+	plan, err := api.PlanChange.Call(ctx, d.client, q)
+	if err != nil {
+		return "", err
+	}
 	ch, err := d.client.Submit(ctx, q)
 	if err != nil {
 		return "", err
+	}
+	for _, s := range plan.Steps {
+		d.steps[ch.ID] = append(d.steps[ch.ID], s.Step)
 	}
 	return ch.ID, d.follow(ctx, ch.ID)
 }
@@ -528,7 +550,7 @@ func (d *demo) leave(ctx context.Context, id string) error {
 // keepLoad keeps the load running until the requested duration is over.
 func (d *demo) keepLoad(ctx context.Context) error {
 	for {
-		err := d.waitRequests(ctx, 1000)
+		err := d.measureQuiet(ctx, 1000)
 		if err != nil || time.Since(d.began) >= d.opt.Duration {
 			return err
 		}
@@ -547,6 +569,7 @@ func (d *demo) verify(ctx context.Context) error {
 		return err
 	}
 	d.verdict.Report, d.verdict.Pause = r, load.PausesOf(d.planned...)
+	d.verdict.Quiet = load.PausesOf(d.quiet...)
 	for i, w := range d.windows {
 		d.verdict.Events[i].Waited = load.PausesOf(w)
 	}

@@ -19,6 +19,7 @@ type Verdict struct {
 	Transfers Transfers   `json:"transfers"`
 	Imported  int         `json:"imported_rows"`
 	Pause     load.Pauses `json:"pause_ms"` // distribution of the worst latency per key during planned events
+	Quiet     load.Pauses `json:"quiet_ms"` // the same without an event
 	Events    []Event     `json:"changes"`
 	Seconds   float64     `json:"seconds"`
 	failures  []string
@@ -28,6 +29,7 @@ type Verdict struct {
 type Event struct {
 	ID      string      `json:"id"` // ID of the change; "" for a restart
 	Kind    string      `json:"kind"`
+	Steps   []string    `json:"steps,omitempty"` // see admin.PlannedStep; nil unless the demo has submitted a change
 	Seconds float64     `json:"seconds"`
 	Waited  load.Pauses `json:"waited_ms"` // distribution of the worst latency per key during the event
 	Keys    uint64      `json:"keys_moved"`
@@ -90,10 +92,16 @@ func (v *Verdict) Table(w io.Writer) {
 		v.Pause.P50, v.Pause.P99, v.Pause.Max)
 	fmt.Fprintf(w, "healthy members at the end\t%s\n", strings.Join(v.Members, " "))
 	fmt.Fprintf(w, "seconds\t%.1f\n\n", v.Seconds)
-	fmt.Fprintln(w, "EVENT\tSECONDS\tKEYS MOVED\tBYTES MOVED\tCALLERS WAITED\tAT MOST\tTHE MACHINE ITSELF")
+	fmt.Fprintln(w, "EVENT\tSECONDS\tKEYS MOVED\tBYTES MOVED\tP99 WITHOUT EVENT\tP99 IN IT\tAT MOST\tTHE MACHINE ITSELF")
 	for _, e := range v.Events {
-		fmt.Fprintf(w, "%s\t%.1f\t%d\t%s\t%.0f ms (p99)\t%.0f ms\t%.0f ms\n",
-			e.Kind, e.Seconds, e.Keys, fmt.Sprintf("%.1fMiB", float64(e.Bytes)/(1<<20)), e.Waited.P99, e.Waited.Max, e.Waited.Machine)
+		fmt.Fprintf(w, "%s\t%.1f\t%d\t%.1fMiB\t%.0f ms\t%.0f ms\t%.0f ms\t%.0f ms\n",
+			e.Kind, e.Seconds, e.Keys, float64(e.Bytes)/(1<<20), v.Quiet.P99, e.Waited.P99, e.Waited.Max, e.Waited.Machine)
+	}
+	fmt.Fprintln(w, "\nEVENT\tSTEPS")
+	for _, e := range v.Events {
+		if len(e.Steps) > 0 {
+			fmt.Fprintf(w, "%s\t%s\n", e.Kind, describeSteps(e.Steps))
+		}
 	}
 	if len(v.failures) == 0 {
 		return // after a pass, Examples only repeats the errors counted above
@@ -101,4 +109,16 @@ func (v *Verdict) Table(w io.Writer) {
 	for _, x := range v.Examples {
 		fmt.Fprintf(w, "seen\t%s\n", x)
 	}
+}
+
+// describeSteps returns the steps of a change in their order, and explains its swaps.
+func describeSteps(steps []string) string {
+	var texts []string
+	for _, step := range steps {
+		if heir, leaver, isSwap := strings.Cut(step, " -"); isSwap && heir[0] == '+' {
+			step += fmt.Sprintf(" at once (%s inherits the tokens of %s)", heir[1:], leaver)
+		}
+		texts = append(texts, step)
+	}
+	return strings.Join(texts, ", then ")
 }

@@ -48,3 +48,17 @@ func TestReadmeShowsTheLinesOfTheVerdict(t *testing.T) {
 		t.Errorf("README.md does not show the lines that make demo prints:\n%s", summary)
 	}
 }
+
+func TestTableShowsStepsAndTheQuietLatency(t *testing.T) {
+	v := Verdict{Quiet: load.Pauses{P99: 7}, Events: []Event{
+		{Kind: "replace", Steps: []string{"-a -b", "+c"}, Waited: load.Pauses{P99: 9}},
+		{Kind: "swap", Steps: []string{"+e -d"}},
+	}}
+	var table strings.Builder
+	v.Table(&table)
+	for _, want := range []string{"\t7 ms\t9 ms\t", "-a -b, then +c\n", "+e -d at once (e inherits the tokens of d)\n"} {
+		if !strings.Contains(table.String(), want) {
+			t.Errorf("got\n%swant %q in it", &table, want)
+		}
+	}
+}
