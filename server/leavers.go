@@ -22,7 +22,7 @@ func leaverRows(w io.Writer, l admin.Leavers) {
 }
 
 // endingText describes a change that has ended, whose goal may still be open.
-func endingText(p admin.ChangeProgress) string {
+func endingText(p api.Ending) string {
 	if p.Goal.Outcome == membership.Running {
 		return p.ID + ", not finished: " + p.Goal.Why
 	}

@@ -63,7 +63,7 @@ type Status struct {
 	Running *membership.Change `json:"running,omitempty"`
 	Waiting []string           `json:"waiting,omitempty"`
 	// LastChange is the last change, with its goal and its leavers. It is nil while one is running.
-	LastChange *admin.ChangeProgress `json:"last_change,omitempty"`
+	LastChange *Ending `json:"last_change,omitempty"`
 	// StoreMissing lists the members that have started without a store that is still needed.
 	StoreMissing []string `json:"store_missing,omitempty"`
 	// Away lists the members that have left, but return to the ring when they are started again.

@@ -9,11 +9,18 @@ import (
 	"chainmail/internal/plural"
 )
 
-// endings returns the changes that have ended, newest first, with their goals and leavers. It has the
-// newest one, and the older ones that have a leaver. Only the newest change that names a member
-// speaks about it. The first ring of a cluster does not count as a change.
-func endings(p *membership.Placement) iter.Seq[admin.ChangeProgress] {
-	return func(yield func(admin.ChangeProgress) bool) {
+// Ending is a change that has ended. Its goal may still be open.
+type Ending struct {
+	admin.Change
+	Goal    admin.Goal    `json:"goal"`
+	Leavers admin.Leavers `json:"leavers,omitzero"`
+}
+
+// endings returns the changes that have ended, newest first. It has the newest one, and the older ones
+// that have a leaver. A member is a leaver only of the newest change that names it. The first ring
+// of a cluster does not count as a change.
+func endings(p *membership.Placement) iter.Seq[Ending] {
+	return func(yield func(Ending) bool) {
 		changes := p.Changes()
 		away := AwayMembers(p) // they are meant to run again
 		var named []string
@@ -33,7 +40,7 @@ func endings(p *membership.Placement) iter.Seq[admin.ChangeProgress] {
 				continue
 			}
 			goal, _ := p.Goal(ch.ID)
-			if !yield(admin.ChangeProgress{Change: ch, Goal: goal, Leavers: leavers, Version: p.Version, Stage: p.Stage.String()}) {
+			if !yield(Ending{Change: ch, Goal: goal, Leavers: leavers}) {
 				return
 			}
 		}

@@ -26,7 +26,7 @@ type Overview struct {
 	// Totals has the types that have keys. It is nil if no member has sent its counts.
 	Totals []admin.TypeTotal `json:"totals"`
 	// Endings has the last change if it has ended, and the earlier ones that have leavers, newest first.
-	Endings []admin.ChangeProgress `json:"endings,omitempty"`
+	Endings []Ending `json:"endings,omitempty"`
 	admin.Overview
 }
 
