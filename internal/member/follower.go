@@ -88,20 +88,29 @@ func (f *follower) bind(cluster string) bool {
 	return true
 }
 
-// minFetchInterval is the pause after a fetch that has brought nothing. Otherwise two members that disagree
-// about an owner for another reason would keep the leader busy.
-const minFetchInterval = 10 * time.Millisecond
+// fetchBackoff is the pause after fetches that have brought nothing. Otherwise two members that disagree
+// about an owner for another reason would keep the leader busy. It begins short, because a late request
+// for one placement often finds nothing, and calls wait for the next one a few milliseconds later.
+var fetchBackoff = syncx.Backoff{First: 250 * time.Microsecond, Max: 10 * time.Millisecond}
 
 // fetchOnDemand fetches the placement after each call of WantPlacement, until the member stops.
 func (f *follower) fetchOnDemand() {
+	var revision uint64
+	misses := 0 // fetches that have brought nothing at that revision
 	for {
 		select {
 		case <-f.wanted:
-			if !f.Coordinator.FetchPlacement(f.ctx) {
-				syncx.Sleep(f.ctx, minFetchInterval)
-			}
 		case <-f.ctx.Done():
 			return
 		}
+		if f.Coordinator.FetchPlacement(f.ctx) {
+			continue
+		}
+		if latest := f.Coordinator.Placement().Revision; latest != revision {
+			revision = latest
+			misses = 0
+		}
+		syncx.Sleep(f.ctx, fetchBackoff.Delay(misses))
+		misses++
 	}
 }
