@@ -1,6 +1,7 @@
 package core
 
 import (
+	"maps"
 	"slices"
 
 	"chainmail/engine/protocol"
@@ -334,6 +335,11 @@ func (pr *proposer) sendWhole(a *activation, to string, debt protocol.Debt) {
 		if a.wholes == nil {
 			a.wholes = map[string]uint64{}
 		}
+		// A key that is never idle would otherwise keep an entry for each member that has come and gone.
+		maps.DeleteFunc(a.wholes, func(id string, _ uint64) bool {
+			_, isListed := pr.cluster.placement.Member(id)
+			return !isListed
+		})
 		a.wholes[to] = pr.env.ops
 		peer := pr.cluster.peer(to)
 		peer.pushed.chargeBytes(s.summary.Bytes)
