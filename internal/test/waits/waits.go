@@ -1,0 +1,158 @@
+// Package waits measures how long calls take during planned events, such as a change of members.
+//
+// It runs in a synctest bubble, where computing takes no time. So whatever a call takes longer during
+// an event, it has waited for the protocol or for a disk. TestChangeWaits and the rows below "waits"
+// of the benchmarks share it.
+package waits
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+)
+
+// Setting describes a cluster and its calls.
+type Setting struct {
+	Name       string
+	Replicas   int
+	ValueBytes int
+	Sync       time.Duration // how long each sync of a disk takes
+	Gap        time.Duration // mean time between two calls
+	ColdKeys   int           // enough for a receiver to ingest tables
+}
+
+// Settings are the ordinary setting, and those that differ from it in one respect.
+var Settings = []Setting{
+	{Name: "small", Replicas: 3, ValueBytes: 1000, Sync: time.Millisecond, Gap: 500 * time.Microsecond, ColdKeys: 6000},
+	{Name: "large", Replicas: 3, ValueBytes: 256 << 10, Sync: time.Millisecond, Gap: 2 * time.Millisecond, ColdKeys: 240},
+	{Name: "single", Replicas: 1, ValueBytes: 1000, Sync: time.Millisecond, Gap: 500 * time.Microsecond, ColdKeys: 12000},
+	{Name: "slow-disk", Replicas: 3, ValueBytes: 1000, Sync: 10 * time.Millisecond, Gap: time.Millisecond, ColdKeys: 6000},
+}
+
+// IsOutage reports whether an event stops the only replica of some keys.
+func (s Setting) IsOutage(e Event) bool { return s.Replicas == 1 && e.Away > 0 }
+
+// Event is something that an operator does.
+type Event struct {
+	Name    string
+	Members int           // before the event
+	Away    time.Duration // how long a restarted member is stopped; 0 for a change
+
+	change     func(c *chainmailtest.Cluster, subject int) // nil for a restart
+	isOfLeader bool                                        // its subject leads Raft
+}
+
+// Events are all events. Among five members, a replacement is one step.
+var Events = []Event{
+	{Name: "replace", Members: 3, change: replace},
+	{Name: "replace-leader", Members: 3, change: replace, isOfLeader: true},
+	{Name: "swap", Members: 5, change: replace},
+	{Name: "grow", Members: 3, change: func(c *chainmailtest.Cluster, _ int) { c.Add(3) }},
+	{Name: "shrink", Members: 6, change: func(c *chainmailtest.Cluster, _ int) { c.Remove(3, 4, 5) }},
+	{Name: "restart", Members: 3, Away: 200 * time.Millisecond},
+	{Name: "restart-late", Members: 3, Away: 1500 * time.Millisecond}, // it is marked down meanwhile
+	restartLeader,
+}
+
+var restartLeader = Event{Name: "restart-leader", Members: 3, Away: 200 * time.Millisecond, isOfLeader: true}
+
+func replace(c *chainmailtest.Cluster, subject int) { c.Change(1, subject) }
+
+func (e Event) run(c *chainmailtest.Cluster, subject int) {
+	if e.change != nil {
+		e.change(c, subject)
+		return
+	}
+	c.Stop(subject)
+	time.Sleep(e.Away)
+	c.Restart(subject)
+	c.Settle()
+}
+
+// roles returns the member that the event replaces or restarts, and one that stays and takes calls.
+func (e Event) roles(c *chainmailtest.Cluster) (subject, caller int) {
+	leader := 0
+	for i := range e.Members {
+		if coordinator.Of(c.Node(i)).IsLeader() {
+			leader = i
+		}
+	}
+	if e.isOfLeader {
+		return leader, (leader + 2) % 3
+	}
+	return (leader + 1) % 3, (leader + 2) % 3
+}
+
+// Result has the calls before and during an event, and the bounds for the latter.
+type Result struct {
+	Before, During     Summary
+	MaxP99, MaxLongest time.Duration
+}
+
+// maxCall is three times as long as the longest call without an event, if a sync takes a millisecond.
+const maxCall = 15 * time.Millisecond
+
+func newResult(s Setting, e Event, before, during Summary) Result {
+	r := Result{Before: before, During: during, MaxP99: before.P99 * 3 / 2, MaxLongest: maxCall}
+	switch {
+	case s.IsOutage(e):
+		// The keys of the stopped member wait until it has started again, and they are more than 1%.
+		r.MaxLongest = e.Away + 10*before.Longest
+		r.MaxP99 = r.MaxLongest
+	case s.Replicas == 1:
+		// No other replica answers while a member ingests tables, and about 1% of the calls meet that.
+		r.MaxP99 = 2 * before.P99
+	case before.Longest > maxCall:
+		r.MaxLongest = 3 * before.Longest
+	}
+	return r
+}
+
+// Measure runs an event under calls, in a synctest bubble. The seed selects the calls and the instant
+// of the event.
+func Measure(t chainmailtest.TB, s Setting, e Event, seed uint64) Result {
+	c := newCluster(t, s, e.Members)
+	subject, caller := e.roles(c)
+	random := rand.New(rand.NewPCG(seed, 1))
+	offset := time.Duration(random.Int64N(int64(200 * time.Millisecond))) // relative to ticks and heartbeats
+	stop := startCalls(c, s, caller, random)
+	time.Sleep(500*time.Millisecond + offset) // until the hot keys are active
+	began := time.Now()
+	time.Sleep(time.Second)
+	eventBegan := time.Now()
+	e.run(c, subject)
+	time.Sleep(100 * time.Millisecond)
+	calls := stop()
+	return newResult(s, e, summarize(calls, began, eventBegan), summarize(calls, eventBegan, time.Now()))
+}
+
+// Summary describes the calls that have begun in some period.
+type Summary struct {
+	Calls        int
+	P99, Longest time.Duration
+	Err          error // of the first call that has failed
+}
+
+func (s Summary) String() string {
+	return fmt.Sprintf("%d calls, p99 %s, longest %s", s.Calls, s.P99.Round(time.Microsecond), s.Longest.Round(time.Microsecond))
+}
+
+func summarize(calls []*call, from, to time.Time) (s Summary) {
+	var took []time.Duration
+	for _, x := range calls {
+		if !x.began.Before(from) && x.began.Before(to) {
+			took = append(took, x.took)
+			s.Err = cmp.Or(s.Err, x.err)
+		}
+	}
+	slices.Sort(took)
+	s.Calls = len(took)
+	s.P99 = took[s.Calls*99/100]
+	s.Longest = took[s.Calls-1]
+	return s
+}
