@@ -76,7 +76,7 @@ func (c *copies) noteWritten() {
 }
 
 // isReserved reports whether the Core must neither read nor write a slot's copy; see spool.
-func (c *copies) isReserved(s *slot) bool { return c.spool.reserves(s.token, s.id.Type) }
+func (c *copies) isReserved(s *slot) bool { return c.spool.reserves(s.token, s.id) }
 
 func (c *copies) read(k protocol.Key) protocol.StoredCopy {
 	if c.spool.reservesKey(k) {

@@ -124,6 +124,7 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 		c.loaded(in)
 	case *Resume:
 		c.env.isResuming = false
+		c.copies.splitParts()
 		c.receiver.tick()
 		c.source.answerWaiting()
 		if c.cluster.registered() {
@@ -177,6 +178,7 @@ func (c *Core) tick(in *Tick) {
 	c.router.reviewSome()
 	if !in.Busy {
 		c.copies.buildSums(c.cluster)
+		c.copies.splitParts()
 		c.receiver.tick()
 		c.source.answerWaiting()
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"chainmail/engine/protocol"
+	"chainmail/ring"
 )
 
 // A session begins with a bulk copy. It transfers the copies of each range that this member lacks,
@@ -24,9 +25,10 @@ const slowDiscardDivisor = 16
 // bulkCopy tracks a bulk copy: which ranges are still missing, and how much to ask for next. All
 // lists are sorted like Assignment.ranges.
 type bulkCopy struct {
-	change   uint64          // Placement.ChangeBegan
-	planned  *Assignment     // when the session began
-	missing  []assignedRange // not copied yet
+	change   uint64                        // Placement.ChangeBegan
+	planned  *Assignment                   // when the session began
+	missing  []assignedRange               // not copied yet
+	nextKeys map[countedToken]protocol.Key // of the missing tokens that are partly copied, the first missing key
 	progress bulkProgress
 
 	window   sendWindow // of the next round
@@ -39,6 +41,17 @@ type bulkCopy struct {
 	// Nothing is pulled until discardLeftovers has dropped them. It resumes at discarded, in the first.
 	leftovers []assignedRange
 	discarded protocol.Position
+}
+
+// countedToken is a token, for the actor types with one pair of replica counts.
+type countedToken struct {
+	counts replicaCounts
+	token  ring.Token
+}
+
+// firstKey returns the key at which the bulk copy resumes in the first token of a missing range.
+func (b *bulkCopy) firstKey(x *assignedRange) protocol.Key {
+	return b.nextKeys[countedToken{x.counts, x.First}]
 }
 
 // bulkProgress counts the ranges, keys and bytes that a bulk copy has received, for progress
@@ -58,6 +71,7 @@ func (r *receiver) planBulkCopy(wanted []assignedRange, previous bulkCopy) bulkC
 		change:    p.ChangeBegan,
 		planned:   p.Assignment,
 		missing:   wanted,
+		nextKeys:  map[countedToken]protocol.Key{},
 		leftovers: slices.Clone(wanted),
 		window:    previous.window,
 		progress:  bulkProgress{began: r.env.now},
@@ -71,6 +85,7 @@ func (r *receiver) planBulkCopy(wanted []assignedRange, previous bulkCopy) bulkC
 			b.progress = previous.progress
 		}
 		b.received = previous.received
+		b.nextKeys = previous.nextKeys
 	}
 	isPending := !b.received.isEmpty() || !r.copies.spool.isEmpty()
 	b.isStoring = isPending && slices.ContainsFunc(wanted, isActive)
@@ -128,7 +143,7 @@ func (r *receiver) discardLeftovers(b *bulkCopy) bool {
 func (r *receiver) discardRange(b *bulkCopy, x *assignedRange, budget int) (done bool) {
 	if b.discarded == (protocol.Position{}) {
 		buckets := sumReader{cluster: r.cluster, copies: r.copies}
-		if own, isKnown := buckets.sum(x.TokenRange, x.counts); r.copies.sums.isBuilt && isKnown && own.copies == 0 {
+		if own, isKnown := buckets.sum(x.AllKeys(), x.counts); r.copies.sums.isBuilt && isKnown && own.copies == 0 {
 			return true
 		}
 		b.discarded = startOf(x.First)
@@ -169,7 +184,7 @@ func (r *receiver) copyInBulk(f *session) {
 		return
 	}
 	if !isInRound {
-		b.received.release(&next[0])
+		b.received.release(&next[0], b.firstKey(&next[0]))
 	}
 	r.storeCopies(f)
 	// Early copies leave the rate to the comparison. Without sums, no copy could go into the spool.
@@ -181,7 +196,7 @@ func (r *receiver) copyInBulk(f *session) {
 // flushCopies stores all that the bulk copy of f has received, without waiting for more.
 func (r *receiver) flushCopies(f *session) {
 	b := &f.bulk
-	b.received.release(nil)
+	b.received.release(nil, protocol.Key{})
 	r.storeCopies(f)
 	if !b.received.isEmpty() {
 		return
@@ -247,6 +262,10 @@ func (b *bulkCopy) copied(asked []assignedRange, answer *protocol.RangesCopied, 
 		}
 	}
 	b.missing = subtract(b.missing, covered)
+	delete(b.nextKeys, countedToken{asked[0].counts, asked[0].First})
+	if answer.NextKey != (protocol.Key{}) {
+		b.nextKeys[countedToken{asked[0].counts, answer.Next}] = answer.NextKey
+	}
 	b.progress.done += size - sizeOf(b.missing)
 	b.isStoring = b.isStoring || slices.ContainsFunc(covered, isActive)
 	b.received.add(answer.Entries, asked[0].counts)

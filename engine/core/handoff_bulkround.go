@@ -127,10 +127,15 @@ func (r *receiver) rankSources(f *session) map[string]int {
 
 // askForCopies asks a source for about maxBytes of some ranges.
 func (r *receiver) askForCopies(f *session, src *sourceState, ranges []assignedRange, maxBytes int) {
+	// A pull can resume only within its first token.
+	if i := slices.IndexFunc(ranges[1:], func(x assignedRange) bool { return f.bulk.firstKey(&x) != protocol.Key{} }); i >= 0 {
+		ranges = ranges[:i+1]
+	}
 	src.ranges = ranges
 	pull := &protocol.CopyRanges{
 		PullID:   protocol.PullID{Session: f.id, Mode: f.mode, Seq: r.cluster.beginRequest(&src.bulkPull, src.id)},
 		Replicas: ranges[0].counts.base, NextReplicas: ranges[0].counts.next, MaxBytes: maxBytes,
+		FirstKey: f.bulk.firstKey(&ranges[0]),
 	}
 	if f.mode == protocol.PullSwitch {
 		pull.Mode = protocol.PullCopy // the mode of a change's bulk copy, in either stage

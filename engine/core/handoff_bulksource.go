@@ -64,7 +64,10 @@ func (src *source) answerWaiting() {
 	}
 	isComplete := ans.Code != protocol.CodeOK
 	if !isComplete {
-		ans.Next, isComplete = src.readCopies(a)
+		var next protocol.Position
+		next, isComplete = src.readCopies(a)
+		ans.Next = ring.Token(next.At)
+		ans.NextKey = next.Key
 	}
 	if isComplete {
 		ans.Entries = a.entries
@@ -77,46 +80,51 @@ func (src *source) answerWaiting() {
 	}
 }
 
-// readCopies adds the next few copies to an answer. If that is complete then, it returns RangesCopied.Next.
-func (src *source) readCopies(a *bulkAnswer) (next ring.Token, isComplete bool) {
+// readCopies adds the next few copies to an answer. If that is complete then, it returns where the next one begins.
+func (src *source) readCopies(a *bulkAnswer) (next protocol.Position, isComplete bool) {
 	sizes := &src.env.cfg.Sizes
 	maxBytes := min(max(a.MaxBytes, 1), sizes.maxBulkAnswerBytes())
 	stepBytes := a.bytes + sizes.PullBytes
 	budget := 2 * sizes.PullEntries
+	hasParts := src.cluster.hasTokenParts()
 	isFull := false
 	visit := func(e *protocol.Entry, p *location) bool {
 		budget--
 		// The ranges apply only to actor types with the replica counts that the pull names.
 		if p.inBase && src.cluster.placement.countsOf(e.Key.Type) == (replicaCounts{a.Replicas, a.NextReplicas}) {
-			// An actor's records have its token, and the next answer could not begin among them.
-			hasEnough := a.bytes >= maxBytes && ring.Token(e.At) != a.last
+			// An actor's records have its token. In an older cluster version, no answer begins among them.
+			hasEnough := a.bytes >= maxBytes && (hasParts || ring.Token(e.At) != a.last)
 			isFull = hasEnough || !src.addCopy(a, e)
 		}
 		if !isFull {
 			a.last = ring.Token(e.At)
+		} else if hasParts && ring.Token(e.At) == a.last {
+			next = e.Position
+		} else {
+			// This may leave out further copies with the same token. The comparison finds them.
+			next = startOf(a.last + 1)
 		}
 		return !isFull && a.bytes < stepBytes
 	}
 	for ; a.reading < len(a.Ranges); a.reading++ {
 		if budget <= 0 || a.bytes >= stepBytes {
-			return 0, false
+			return next, false
 		}
 		r := a.Ranges[a.reading]
 		walk := rangeWalk{from: a.next, to: r.Last, budget: budget, selects: func(*location) bool { return true }, visit: visit}
 		if a.next == (protocol.Position{}) {
 			walk.from = startOf(r.First)
+			if a.reading == 0 {
+				walk.from.Key = a.FirstKey
+			}
 		}
 		var done bool
 		a.next, done = walk.run(src.cluster, src.copies)
-		if isFull {
-			// This may leave out further copies with the same token. The comparison finds them.
-			return a.last + 1, true
-		}
-		if !done {
-			return 0, false
+		if isFull || !done {
+			return next, isFull
 		}
 		a.next = protocol.Position{}
-		next = r.Last + 1
+		next = startOf(r.Last + 1)
 		budget -= seekCost
 	}
 	return next, true

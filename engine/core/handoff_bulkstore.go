@@ -42,12 +42,13 @@ func (b *reorderBuffer) add(entries []protocol.SentCopy, w replicaCounts) {
 	}
 }
 
-// release makes the copies before a range ready, or all if that is nil.
-func (b *reorderBuffer) release(before *assignedRange) {
+// release makes the copies ready that come before a key of the first token of a range, or all if that is nil.
+func (b *reorderBuffer) release(before *assignedRange, k protocol.Key) {
 	slices.SortFunc(b.pending, receivedCopy.compare)
 	n := len(b.pending)
 	if before != nil {
-		n, _ = slices.BinarySearchFunc(b.pending, before, func(c receivedCopy, x *assignedRange) int { return -x.compare(c.counts, c.token) })
+		end := receivedCopy{&protocol.SentCopy{Key: k}, before.counts, before.First}
+		n, _ = slices.BinarySearchFunc(b.pending, end, receivedCopy.compare)
 	}
 	b.ready = append(b.ready, b.pending[:n]...)
 	b.pending = slices.Delete(b.pending, 0, n)
@@ -61,9 +62,9 @@ func (b *reorderBuffer) pop() receivedCopy {
 	return c
 }
 
-// chargeMemory counts what the bulk copies hold against the budget of the cache.
+// chargeMemory counts what the bulk copies and the parts of buckets hold against the budget of the cache.
 func (r *receiver) chargeMemory() {
-	bytes := r.step.bulk.received.bytes + r.refill.bulk.received.bytes + r.copies.spool.memoryBytes
+	bytes := r.step.bulk.received.bytes + r.refill.bulk.received.bytes + r.copies.spool.memoryBytes + r.copies.sums.partBytes
 	r.env.total.KeyCache.Charge(bytes - r.chargedBytes)
 	r.chargedBytes = bytes
 }
@@ -93,7 +94,10 @@ func (r *receiver) storeCopies(f *session) {
 	if r.cluster.isFull(r.env.cfg.Self) {
 		return // the rounds that were under way must not use up the reserve
 	}
-	if first := buffer.ready[0]; maySpool && !sp.isBefore(first.token, first.counts) {
+	first := buffer.ready[0]
+	resumes := maySpool && r.mayResumeToken(buffer.ready)
+	// Only the first token of a spool is reserved in part.
+	if maySpool && !sp.isBefore(first) || resumes && !sp.isEmpty() {
 		sp.seal()
 		return
 	}
@@ -105,12 +109,12 @@ func (r *receiver) storeCopies(f *session) {
 		next := buffer.ready[0]
 		breaksOrder := n > 0 && (next.counts != last.counts || next.compare(last) <= 0)
 		isLong := n >= sizes.PullScan || len(merged) >= sizes.PullEntries
-		// The next part must begin with a higher token, so this one does not end within a token.
-		if breaksOrder || isLong && next.token != last.token {
+		if breaksOrder || isLong {
 			break
 		}
 		last = buffer.pop()
-		if maySpool && r.isNew(last) {
+		isEmpty := resumes && last.token == first.token || maySpool && r.copies.isKnownEmptyFrom(last.token, last.Key)
+		if isEmpty && r.isNew(last) {
 			puts = append(puts, r.copies.reserve(last.token, last.SentCopy, r.cluster.placement))
 			r.countTaken(f, last.SentCopy)
 		} else {
@@ -127,12 +131,24 @@ func (r *receiver) storeCopies(f *session) {
 	}
 }
 
-// isNew reports whether a received copy is a state that this member needs, and of which it has nothing.
+// mayResumeToken reports whether the ready copies begin with many of one token, which has copies here, but only
+// before them. That is so after an ingestion within a token. It costs a seek, which a few copies are not worth.
+func (r *receiver) mayResumeToken(ready []receivedCopy) bool {
+	first := ready[0]
+	few := r.env.cfg.Sizes.fewCopies()
+	if len(ready) <= few || ready[few].token != first.token || r.copies.isKnownEmptyFrom(first.token, first.Key) {
+		return false
+	}
+	rest := protocol.KeyRange{First: first.token, Last: first.token, FirstKey: first.Key}
+	return r.copies.scanKeys(rest, func(*protocol.Entry) bool { return false })
+}
+
+// isNew reports whether a received copy, of which the store has nothing, is a state that may go into the spool.
 func (r *receiver) isNew(c receivedCopy) bool {
 	p := r.cluster.placeKey(c.token, c.Key)
 	hasCounts := r.cluster.placement.countsOf(c.Key.Type) == c.counts
 	// A reservation would take a filled key out of its quorums.
-	return hasCounts && !c.Meta.Stamp.IsZero() && p.staysHere && !r.filledArc(p) && r.copies.mayReserve(c.token, c.Key)
+	return hasCounts && !c.Meta.Stamp.IsZero() && p.staysHere && !r.filledArc(p) && r.copies.mayReserve(c.Key)
 }
 
 // countTaken counts a state that the fill f has stored.

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 
 	"chainmail/engine/protocol"
@@ -9,7 +10,8 @@ import (
 
 // rangeComparison is the first part of a sweep. It sends the sums of this member's copies to the members
 // that should have them: the replicas of orphans, and those that may need a repair (anti-entropy).
-// An equal sum acknowledges all stamps in its range, so the sweep offers only the other ranges.
+// An equal sum acknowledges all stamps in its range, so the sweep offers only the other ranges. A large range
+// that differs is first divided, and its pieces are compared in the same way.
 //
 // All ranges are compared before any is offered, because an orphan falls behind with each write.
 //
@@ -23,6 +25,8 @@ type rangeComparison struct {
 	receiver *receiver
 	handover *handover
 
+	lookups int // arcs that it has located, and that are not charged to env.cost yet
+
 	comparisonState
 }
 
@@ -31,6 +35,8 @@ type comparisonState struct {
 	skipsOrphans bool
 	table        int        // index in sums.tables
 	from         ring.Token // the next token to compare in that table
+
+	toDivide []comparedRange // large ranges that differ; sorted by replica counts, then by position
 
 	batches []*compareBatch                   // in flight, oldest first
 	parts   map[string]*pipeline[comparePart] // by member, those that it has not answered
@@ -43,7 +49,8 @@ type comparisonState struct {
 // compareBatch is the ranges of one table that one Step has summed.
 type compareBatch struct {
 	ranges  []comparedRange
-	awaited int // number of its open parts
+	indexes map[string][]int // by member, the ranges that it is asked for
+	awaited int              // number of its open parts
 }
 
 // comparePart is the part of a batch that one member is asked for.
@@ -52,18 +59,29 @@ type comparePart struct {
 	indexes []int // of its ranges in the batch
 }
 
-// digestBytes is the size of a protocol.Digest in a message.
-const digestBytes = 32
+const (
+	// digestBytes is about the size of a protocol.Digest in a message.
+	digestBytes = 32
+	// maxResults is the number of results from which a comparison divides no more ranges. They take 30 MB.
+	maxResults = 1 << 17
+)
 
 // comparedRange is a range of the copies with one pair of replica counts.
 type comparedRange struct {
 	protocol.Digest
-	counts   replicaCounts
-	orphans  int // number of orphans among them
-	summedAt protocol.Uptime
-	unacked  int          // members that have not answered with an equal sum
-	differs  bool         // the copies have to be offered one by one
-	firstKey protocol.Key // the scan of the sweep resumes at this key of the token First
+	counts     replicaCounts
+	peers      []string
+	copies     int // 0 if the sum is not known
+	orphans    int // number of orphans among them
+	summedAt   protocol.Uptime
+	unacked    int      // members that have not answered with an equal sum
+	areOrphans bool     // its copies no longer belong on this member
+	differing  []string // members that have answered with another sum
+	differs    bool     // the copies have to be offered one by one
+}
+
+func (r comparedRange) compare(o comparedRange) int {
+	return cmp.Or(r.counts.compare(o.counts), r.Start().Compare(o.Start()))
 }
 
 // advance compares the next batch of ranges, and reports whether all have been compared.
@@ -78,7 +96,7 @@ func (c *rangeComparison) advance() (done bool) {
 		c.finishBatches()
 		c.env.resume() // the next batch need not wait for a tick
 	}
-	return c.table == len(c.copies.sums.tables) && len(c.batches) == 0
+	return c.table == len(c.copies.sums.tables) && len(c.toDivide)+len(c.batches) == 0
 }
 
 // mayBeginBatch reports whether ranges are left, and all members have room for another Compare.
@@ -87,6 +105,9 @@ func (c *rangeComparison) mayBeginBatch() bool {
 		if !parts.hasCapacity(c.cluster) {
 			return false
 		}
+	}
+	if len(c.toDivide) > 0 { // these go first, so that they do not pile up
+		return !c.copies.sums.isSplitting()
 	}
 	return c.table < len(c.copies.sums.tables)
 }
@@ -116,19 +137,34 @@ func (c *rangeComparison) skip(id string) {
 
 // beginBatch sums the next ranges of one table, and sends the sums to their peers.
 func (c *rangeComparison) beginBatch() {
+	batch := &compareBatch{indexes: map[string][]int{}}
+	if len(c.toDivide) > 0 {
+		c.addPieces(batch)
+	} else {
+		c.addNextRanges(batch)
+	}
+	// Locating an arc takes about as long as a visit, also where there is nothing to compare.
+	c.env.cost += c.lookups + len(batch.ranges)/lookupsPerVisit
+	c.lookups = 0
+	c.batches = append(c.batches, batch)
+	batch.awaited = len(batch.indexes)
+	for _, id := range sortedKeys(batch.indexes) {
+		c.sendPart(id, comparePart{batch, batch.indexes[id]})
+	}
+}
+
+// addNextRanges adds the next ranges of the current table to a batch.
+func (c *rangeComparison) addNextRanges(batch *compareBatch) {
 	table := c.copies.sums.tables[c.table]
 	limit := c.env.cfg.Sizes.PullScan
 	reader := sumReader{cluster: c.cluster, copies: c.copies, budget: limit}
-	batch := new(compareBatch)
-	indexes := map[string][]int{}
 	// Half of the budget is for the last range, which would count as different if the budget ended in it.
 	// So it would at a peer, which may have to read each bucket that is cut.
 	for n := 0; n < limit && reader.budget > limit/2 && reader.cutCost < limit; n++ {
 		tokens, p := c.nextRange(table)
 		if p != nil {
-			for _, id := range c.addRange(batch, &reader, tokens, table.counts, p) {
-				indexes[id] = append(indexes[id], len(batch.ranges)-1)
-			}
+			r := comparedRange{KeyRange: tokens.AllKeys(), counts: table.counts, peers: c.peers(p), areOrphans: !p.staysHere}
+			c.addRange(batch, &reader, r)
 		}
 		c.from = tokens.Last + 1
 		if tokens.Last == lastToken {
@@ -136,11 +172,24 @@ func (c *rangeComparison) beginBatch() {
 			break
 		}
 	}
-	c.env.cost += len(batch.ranges) / lookupsPerVisit
-	c.batches = append(c.batches, batch)
-	batch.awaited = len(indexes)
-	for _, id := range sortedKeys(indexes) {
-		c.sendPart(id, comparePart{batch, indexes[id]})
+}
+
+// addPieces divides the next ranges that differ, and adds their pieces to a batch. A piece of orphans inherits
+// no acknowledgement. All peers of its range must give one for its own sum, or its copies are offered.
+func (c *rangeComparison) addPieces(batch *compareBatch) {
+	limit := c.env.cfg.Sizes.PullScan
+	reader := sumReader{cluster: c.cluster, copies: c.copies, budget: 2 * limit} // like that of a peer
+	for w := c.toDivide[0].counts; len(c.toDivide) > 0 && c.toDivide[0].counts == w && reader.budget > limit; {
+		whole := c.toDivide[0]
+		c.toDivide = c.toDivide[1:]
+		piece := comparedRange{counts: w, peers: whole.peers, areOrphans: whole.areOrphans}
+		if !whole.areOrphans {
+			piece.peers = whole.differing // a repair drops nothing, and the others have needed none
+		}
+		for _, keys := range reader.divide(whole.KeyRange) {
+			piece.KeyRange = keys
+			c.addRange(batch, &reader, piece)
+		}
 	}
 }
 
@@ -166,6 +215,7 @@ func (c *rangeComparison) nextRange(table *bucketTable) (protocol.TokenRange, *l
 	rest := protocol.TokenRange{First: c.from, Last: lastToken}
 	for firstBucket := range table.overlapping(rest) {
 		p, arc := c.cluster.placeArc(max(firstBucket.First, c.from), table.counts)
+		c.lookups++
 		peers := c.peers(p)
 		needsNoRepair := p.staysHere && len(peers) == 0
 		// A leaving member compares its orphans only once it is off the ring, or it would do so twice.
@@ -181,6 +231,7 @@ func (c *rangeComparison) nextRange(table *bucketTable) (protocol.TokenRange, *l
 		// going on gains a sixth in the row change/baseline/replace/time.
 		for arc.Last < rest.Last && isHeld(arc) {
 			q, next := c.cluster.placeArc(arc.Last+1, table.counts)
+			c.lookups++
 			hasSamePeers := q.staysHere == p.staysHere && slices.Equal(c.peers(q), peers)
 			if !hasSamePeers || !isHeld(next) {
 				break
@@ -210,24 +261,26 @@ func (c *rangeComparison) peers(p *location) (ids []string) {
 	return ids
 }
 
-// addRange adds a range to a batch, unless it has no copies. It returns the members to ask for it.
-func (c *rangeComparison) addRange(
-	batch *compareBatch, reader *sumReader, tokens protocol.TokenRange, w replicaCounts, p *location,
-) (asked []string) {
-	own, isKnown := reader.sum(tokens, w)
+// addRange sums a range and adds it to a batch, unless it has no copies.
+func (c *rangeComparison) addRange(batch *compareBatch, reader *sumReader, r comparedRange) {
+	own, isKnown := reader.sum(r.KeyRange, r.counts)
 	if isKnown && own.copies == 0 {
-		return nil
+		return
 	}
-	peers := c.peers(p)
-	r := comparedRange{Digest: protocol.Digest{TokenRange: tokens, Sum: own.sum}, counts: w}
+	r.Sum = own.sum
+	r.copies = own.copies
 	r.summedAt = c.copies.uptime()
-	r.unacked = len(peers)
-	r.differs = !isKnown || len(peers) == 0 // without any acknowledgement, these may be the last copies
-	if !p.staysHere {
+	r.unacked = len(r.peers)
+	r.differs = !isKnown || len(r.peers) == 0 // without any acknowledgement, these may be the last copies
+	if r.areOrphans {
 		r.orphans = own.copies
 	}
+	for _, id := range r.peers {
+		if !r.differs && !slices.Contains(c.skipped, id) {
+			batch.indexes[id] = append(batch.indexes[id], len(batch.ranges))
+		}
+	}
 	batch.ranges = append(batch.ranges, r)
-	return slices.DeleteFunc(peers, func(id string) bool { return r.differs || slices.Contains(c.skipped, id) })
 }
 
 // compared records a member's answer to its part of a batch.
@@ -248,13 +301,14 @@ func (c *rangeComparison) compared(m *protocol.Message, b *protocol.Compared) {
 	for i, differs := range b.Differs {
 		if r := &part.batch.ranges[part.indexes[i]]; differs {
 			r.differs = true
+			r.differing = append(r.differing, m.From)
 		} else {
 			r.unacked--
 		}
 	}
 }
 
-// finishBatches finishes the oldest batches that await no answer, so that the results are in token order.
+// finishBatches finishes the oldest batches that await no answer, so that adjacent ranges get adjacent results.
 func (c *rangeComparison) finishBatches() {
 	for len(c.batches) > 0 && c.batches[0].awaited == 0 {
 		c.finishBatch(c.batches[0])
@@ -271,15 +325,24 @@ func (c *rangeComparison) finishBatch(batch *compareBatch) {
 		case !r.differs && r.unacked > 0:
 			c.undecided += r.orphans
 		case !r.differs && r.orphans == 0: // nothing to repair
-		case previous != nil && previous.Last+1 == r.First && previous.differs == r.differs:
+		case r.differs && c.mayDivide(&r):
+			i, _ := slices.BinarySearchFunc(c.toDivide, r, comparedRange.compare)
+			c.toDivide = slices.Insert(c.toDivide, i, r)
+		case previous != nil && previous.End() == r.Start() && previous.differs == r.differs:
 			// Each result costs the sweep a seek.
-			previous.Last = r.Last
+			previous.KeyRange = extend(previous.KeyRange, r.KeyRange)
 			previous.orphans += r.orphans
 		default:
 			c.results = append(c.results, r)
 			previous = &c.results[len(c.results)-1]
 		}
 	}
+}
+
+// mayDivide reports whether the pieces of a range that differs should be compared, before any is offered.
+func (c *rangeComparison) mayDivide(r *comparedRange) bool {
+	isLarge := r.copies > c.env.cfg.Sizes.fewCopies()
+	return isLarge && len(r.peers) > 0 && len(c.results) < maxResults && c.cluster.hasTokenParts()
 }
 
 // compare answers in which ranges this member's sums differ from those of another member. Like an
@@ -289,9 +352,9 @@ func (c *rangeComparison) compare(m *protocol.Message, b *protocol.Compare) {
 	ans := &protocol.Compared{Seq: b.Seq, Code: c.admit(m, w, b.Digests)}
 	if ans.Code == protocol.CodeOK {
 		// Twice the sender's budget, because this member may have more copies.
-		reader := sumReader{cluster: c.cluster, copies: c.copies, budget: 2 * c.env.cfg.Sizes.PullScan}
+		reader := sumReader{cluster: c.cluster, copies: c.copies, budget: 2 * c.env.cfg.Sizes.PullScan, digests: b.Digests}
 		for _, d := range b.Digests {
-			own, isKnown := reader.sum(d.TokenRange, w)
+			own, isKnown := reader.sum(d.KeyRange, w)
 			ans.Differs = append(ans.Differs, !isKnown || own.sum != d.Sum)
 		}
 	}
@@ -304,10 +367,10 @@ func (c *rangeComparison) admit(m *protocol.Message, w replicaCounts, digests []
 	if !slices.Contains(c.cluster.placement.counts, w) {
 		return protocol.CodeStale // the replica counts have changed
 	}
-	for i, d := range digests {
-		if d.Last < d.First || i > 0 && d.First <= digests[i-1].Last {
-			return protocol.CodeRejected // overlapping ranges would make the work unbounded
-		}
+	if !areAscending(digests) {
+		return protocol.CodeRejected
+	}
+	for _, d := range digests {
 		for _, p := range c.cluster.arcsIn(d.TokenRange, w) {
 			if m.Version < p.fence {
 				return protocol.CodeStale // the sender would rely on an outdated replica set

@@ -6,46 +6,79 @@ import (
 	"sort"
 
 	"chainmail/engine/protocol"
-	"chainmail/ring"
 )
 
 // A fill compares its copies with each source in token order, with several DiffRanges in flight. An answer
-// may end early, and its rest is then asked for again. So answers leave gaps, and a source counts only for
-// the keys before the first one.
+// may end early, and its rest is then asked for again. So are the pieces of a large range that differs. So
+// answers leave gaps, and a source counts only for the keys before the first one.
 
 // maxDiffSources limits the sources with which one fill of a shard compares at a time.
 const maxDiffSources = 4
 
-// diffState is the progress of the comparison with one source. Together, the parts in inFlight and in unasked
+// diffState is the progress of the comparison with one source. Together, the ranges in inFlight and in unasked
 // have all positions for which it has not answered.
 type diffState struct {
-	inFlight pipeline[diffPart]
-	unasked  []diffPart // ascending; the last one is what no request has reached yet
+	inFlight pipeline[[]protocol.KeyRange] // one range for each digest
+	unasked  []unaskedRange                // ascending; the last one is what no request has reached yet
 	askedAt  protocol.Time
 	stride   int  // number of digests that an answer is expected to reach; 0: unknown
-	wasCut   bool // an answer has ended early, so there are many differences
+	wasCut   bool // an answer has ended early or left a range unlisted, so there are many differences
 }
 
-// diffPart is the positions from one up to the end of a token.
-type diffPart struct {
-	from    protocol.Position
-	last    ring.Token
-	digests []protocol.Digest // nil until it is asked for
+// unaskedRange is a range for which a source has not answered, and that no request asks for.
+type unaskedRange struct {
+	protocol.KeyRange
+	differs bool // the source has left it unlisted, so it has to be divided
 }
 
-// askAgain adds a part to those that no request asks for.
-func (d *diffState) askAgain(from protocol.Position, last ring.Token) {
-	i := sort.Search(len(d.unasked), func(i int) bool { return from.Compare(d.unasked[i].from) < 0 })
-	d.unasked = slices.Insert(d.unasked, i, diffPart{from: from, last: last})
+func (d *diffState) addUnasked(x unaskedRange) {
+	i := sort.Search(len(d.unasked), func(i int) bool { return x.Start().Compare(d.unasked[i].Start()) < 0 })
+	d.unasked = slices.Insert(d.unasked, i, x)
+}
+
+// askAgain makes ascending ranges unasked. It joins those of whole tokens, which get new digests anyway. The
+// pieces of a token stay apart, because they are known to differ together.
+func (d *diffState) askAgain(ranges []protocol.KeyRange) {
+	for len(ranges) > 0 {
+		r := ranges[0]
+		for ranges = ranges[1:]; len(ranges) > 0 && ranges[0].Start() == startOf(r.Last+1) && r.EndKey == (protocol.Key{}); {
+			r = extend(r, ranges[0])
+			ranges = ranges[1:]
+		}
+		d.addUnasked(unaskedRange{KeyRange: r})
+	}
+}
+
+// replaceFirst replaces the first unasked range with its pieces.
+func (d *diffState) replaceFirst(pieces []protocol.KeyRange) {
+	d.unasked = d.unasked[1:]
+	for _, r := range pieces {
+		d.addUnasked(unaskedRange{KeyRange: r})
+	}
+}
+
+// markAsked removes r from the beginning of the first unasked range.
+func (d *diffState) markAsked(r protocol.KeyRange) {
+	if first := &d.unasked[0]; first.KeyRange == r {
+		d.unasked = d.unasked[1:]
+	} else {
+		first.KeyRange = first.From(r.End())
+	}
 }
 
 // firstGap returns the first position without an answer. ok is false if there is none.
 func (d *diffState) firstGap() (first protocol.Position, ok bool) {
-	parts := slices.Concat(d.unasked, d.inFlight.subjects())
-	if len(parts) == 0 {
+	var starts []protocol.Position
+	if len(d.unasked) > 0 {
+		starts = append(starts, d.unasked[0].Start())
+	}
+	for _, asked := range d.inFlight.subjects() {
+		starts = append(starts, asked[0].Start())
+	}
+	if len(starts) == 0 {
 		return first, false
 	}
-	return slices.MinFunc(parts, func(a, b diffPart) int { return a.from.Compare(b.from) }).from, true
+	return slices.MinFunc(starts, protocol.Position.Compare), true
 }
 
 // isComparing reports whether answers of a source are on their way, and worth waiting for.
@@ -90,8 +123,8 @@ func (r *receiver) checkSources(f *session) (ready, active []*sourceState) {
 	for _, id := range sortedKeys(f.sources) {
 		src := f.sources[id]
 		lost := src.diff.inFlight.takeLost(r.cluster)
-		for _, part := range lost {
-			src.diff.askAgain(part.from, part.last)
+		for _, asked := range lost {
+			src.diff.askAgain(asked)
 		}
 		if len(lost) > 0 || src.diff.inFlight.hasStalled(r.cluster) {
 			src.fail("no answer", r.env.now) // other sources now go first
@@ -140,29 +173,26 @@ func (r *receiver) askSource(f *session, src *sourceState) bool {
 	}
 	d := &src.diff
 	if len(d.unasked) == 0 { // the comparison begins
-		d.askAgain(src.from, lastToken)
+		d.addUnasked(unaskedRange{KeyRange: protocol.KeyRange{Last: lastToken}.From(src.from)})
 	}
-	part := d.unasked[0]
-	d.unasked = d.unasked[1:]
-	part.digests = r.digests(f, src, part)
-	if last := part.digests[len(part.digests)-1].Last; last < part.last {
-		d.askAgain(startOf(last+1), part.last)
-		part.last = last
+	digests, asked := r.takeDigests(f, src)
+	if len(digests) == 0 {
+		return false // splitParts continues
 	}
 	d.askedAt = r.env.now
 	f.comparesSince = cmp.Or(f.comparesSince, r.env.now)
-	seq := d.inFlight.begin(r.cluster, src.id, len(part.digests)*digestBytes, part)
+	seq := d.inFlight.begin(r.cluster, src.id, len(digests)*digestBytes, asked)
 	r.cluster.send(src.id, &protocol.DiffRanges{
-		PullID: protocol.PullID{Session: f.id, Mode: f.mode, Seq: seq}, From: part.from, Digests: part.digests,
+		PullID: protocol.PullID{Session: f.id, Mode: f.mode, Seq: seq}, From: asked[0].Start(), Digests: digests,
 	})
 	return true
 }
 
 // rangesDiffed handles an answer to range digests.
 func (r *receiver) rangesDiffed(m *protocol.Message, b *protocol.RangesDiffed) {
-	var part diffPart
+	var asked []protocol.KeyRange
 	f, src := r.acceptAnswer(m.From, b.PullID, func(src *sourceState) (ok bool) {
-		part, ok = src.diff.inFlight.accept(r.cluster, b.Seq)
+		asked, ok = src.diff.inFlight.accept(r.cluster, b.Seq)
 		return ok
 	})
 	if f == nil {
@@ -172,26 +202,35 @@ func (r *receiver) rangesDiffed(m *protocol.Message, b *protocol.RangesDiffed) {
 		src.emptyAt = m.Version // the source has lost its data too
 	}
 	if !r.checkAnswer(src, b.Code, b.Entries) {
-		src.diff.askAgain(part.from, part.last)
+		src.diff.askAgain(asked)
 		r.checkSession(f) // the refusal may show that all replicas have lost their data; see allLost
 		return
 	}
 	r.mergeCopies(f, src.id, b.Entries)
-	src.advance(part, b)
+	src.advance(asked, b)
 	r.fetchPending(f)
 	r.checkSession(f)
 	r.askSources(f)
 }
 
-// advance records that the source has answered for a part, up to b.Next.
-func (s *sourceState) advance(part diffPart, b *protocol.RangesDiffed) {
+// advance records that the source has answered for the asked ranges up to b.Next, except the unlisted ones.
+func (s *sourceState) advance(asked []protocol.KeyRange, b *protocol.RangesDiffed) {
 	d := &s.diff
-	if b.Done || b.Next.At > uint64(part.last) {
-		d.stride = max(d.stride, len(part.digests))
+	reached := sort.Search(len(asked), func(i int) bool { return !b.Done && !asked[i].EndsBefore(b.Next) })
+	for i, r := range asked[:reached] {
+		if slices.Contains(b.Unlisted, i) {
+			// The answer says nothing about its keys, so it stays a gap until all its pieces are answered.
+			d.addUnasked(unaskedRange{KeyRange: r, differs: true})
+			d.wasCut = true
+		}
+	}
+	if rest := asked[reached:]; len(rest) == 0 {
+		d.stride = max(d.stride, len(asked))
 	} else {
-		d.stride = 1 + sort.Search(len(part.digests), func(i int) bool { return uint64(part.digests[i].Last) >= b.Next.At })
+		d.stride = reached + 1
 		d.wasCut = true
-		d.askAgain(b.Next, part.last)
+		rest[0] = rest[0].From(b.Next)
+		d.askAgain(rest)
 	}
 	if first, ok := d.firstGap(); ok {
 		s.from = first

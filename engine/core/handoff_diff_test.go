@@ -13,6 +13,9 @@ func TestSourceCountsOnlyBeforeItsFirstGap(t *testing.T) {
 		"refused": func(b *protocol.DiffRanges) *protocol.RangesDiffed {
 			return &protocol.RangesDiffed{PullID: b.PullID, Code: protocol.CodeStale}
 		},
+		"unlisted": func(b *protocol.DiffRanges) *protocol.RangesDiffed {
+			return &protocol.RangesDiffed{PullID: b.PullID, Next: startOf(20), Unlisted: []int{0}}
+		},
 		"cut": func(b *protocol.DiffRanges) *protocol.RangesDiffed {
 			return &protocol.RangesDiffed{PullID: b.PullID, Next: b.From}
 		},
@@ -22,9 +25,10 @@ func TestSourceCountsOnlyBeforeItsFirstGap(t *testing.T) {
 		f := &s.receiver.step
 		s.finalAnswer(f, "a")
 		src := f.sources["a"]
-		src.diff = diffState{unasked: []diffPart{{last: 9}, {from: startOf(10), last: 19}, {from: startOf(20), last: lastToken}}}
+		src.diff = diffState{}
 		s.effects = nil
-		for range src.diff.unasked {
+		for _, r := range []protocol.KeyRange{{Last: 9}, {First: 10, Last: 19}, {First: 20, Last: lastToken}} {
+			src.diff.addUnasked(unaskedRange{KeyRange: r})
 			s.receiver.askSource(f, src)
 		}
 		s.step(&Again{}) // returns their effects

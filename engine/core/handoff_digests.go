@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"chainmail/engine/protocol"
-	"chainmail/ring"
+	"chainmail/internal/upgrade"
 )
 
 // copiesPerDigest returns the number of copies that one range digest covers, unless a bucket has
@@ -37,33 +37,63 @@ func needs(p *location, source, to string, mode protocol.PullMode) bool {
 	return gains || setShrinks
 }
 
-// digests returns this member's range digests for the next pull from src, so that the source can
-// skip the ranges that are equal. They cover the beginning of a part, and the pull asks for no more.
-func (r *receiver) digests(f *session, src *sourceState, part diffPart) (out []protocol.Digest) {
+// hasTokenParts reports whether this member may send ranges that begin or end within a token. An older
+// cluster version does not encode their keys.
+func (c *cluster) hasTokenParts() bool { return c.placement.Cluster >= upgrade.TokenParts }
+
+// takeDigests returns this member's range digests for the next pull from src, so that the source can
+// skip the ranges that are equal. They cover the first positions that src is not asked for, and the pull asks for
+// no more. The result asked has these positions, for each digest.
+func (r *receiver) takeDigests(f *session, src *sourceState) (digests []protocol.Digest, asked []protocol.KeyRange) {
+	d := &src.diff
 	sizes := &r.env.cfg.Sizes
+	hasParts := r.cluster.hasTokenParts()
 	reader := sumReader{cluster: r.cluster, copies: r.copies, budget: sizes.PullScan}
 	isNeeded := func(p *location) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) }
 	// Digests beyond the end of the answer are wasted. So send about twice as many as the source's
 	// last answer has reached.
-	maxDigests := cmp.Or(2*src.diff.stride, sizes.PullEntries)
-	for from := ring.Token(part.from.At); reader.budget > 0 && len(out) < maxDigests; reader.budget-- {
-		tokens := protocol.TokenRange{First: from, Last: part.last}
+	maxDigests := cmp.Or(2*d.stride, sizes.PullEntries)
+	for ; len(d.unasked) > 0 && reader.budget > 0 && len(digests) < maxDigests; reader.budget-- {
+		if d.unasked[0].differs {
+			if r.copies.sums.isSplitting() {
+				break
+			}
+			d.replaceFirst(reader.divide(d.unasked[0].KeyRange))
+		}
+		keys := d.unasked[0].KeyRange
 		for _, table := range r.copies.sums.tables {
-			tokens = table.limit(tokens, sizes.copiesPerDigest())
+			keys = keys.Intersect(table.limit(keys.TokenRange, sizes.copiesPerDigest()).AllKeys())
+		}
+		digest := protocol.Digest{KeyRange: keys}
+		if !hasParts {
+			digest.FirstKey = protocol.Key{} // an equal sum of the whole token covers its rest too
 		}
 		// If the budget ends, the sum is that of no copies, so the source lists all that it has.
-		own, _ := reader.sumWhere(tokens, isNeeded)
-		if last := len(out) - 1; last >= 0 && out[last].Sum.IsZero() && own.copies == 0 {
+		own, isKnown := reader.sumWhere(digest.KeyRange, isNeeded)
+		last := len(digests) - 1
+		follows := last >= 0 && digests[last].End() == digest.Start()
+		if last >= 0 && (!isKnown || !follows && !hasParts) {
+			break // the next pull begins with it
+		}
+		digest.Sum = own.sum
+		digest.IsDivisible = hasParts && own.copies > sizes.fewCopies()
+		d.markAsked(keys)
+		if follows && digests[last].Sum.IsZero() && own.copies == 0 {
 			// Adjacent empty ranges share one digest, so that they do not use up maxDigests.
-			out[last].Last = tokens.Last
+			digests[last].KeyRange = extend(digests[last].KeyRange, keys)
+			asked[last] = extend(asked[last], keys)
 		} else {
-			out = append(out, protocol.Digest{TokenRange: tokens, Sum: own.sum})
+			digests = append(digests, digest)
+			asked = append(asked, keys)
 		}
-		if tokens.Last == part.last {
-			break
-		}
-		from = tokens.Last + 1
 	}
-	r.env.cost += len(out) / lookupsPerVisit
-	return out
+	r.env.cost += len(digests) / lookupsPerVisit
+	return digests, asked
+}
+
+// extend returns the range from the start of r to the end of a later one.
+func extend(r, later protocol.KeyRange) protocol.KeyRange {
+	r.Last = later.Last
+	r.EndKey = later.EndKey
+	return r
 }

@@ -36,8 +36,8 @@ func (src *source) diffRanges(m *protocol.Message, b *protocol.DiffRanges) {
 		// This lets replicas that have all lost their data stop waiting for each other; see
 		// allLost.
 		ans.Empty = !src.receiver.refill.hasFilled
-	case !areConsecutive(b.Digests, ring.Token(b.From.At)):
-		ans.Code = protocol.CodeRejected // the answer would count for tokens that it does not cover
+	case len(b.Digests) == 0 || !areAscending(b.Digests) || !b.Digests[0].Contains(b.From):
+		ans.Code = protocol.CodeRejected // the answer would count for keys that it does not cover
 	case !src.copies.sums.isBuilt:
 		ans.Code = protocol.CodeReceiving
 	default:
@@ -111,7 +111,7 @@ func (src *source) listDifferences(to string, b *protocol.DiffRanges, ans *proto
 	sizes := &src.env.cfg.Sizes
 	isNeeded := func(p *location) bool { return needs(p, src.env.cfg.Self, to, b.Mode) }
 	// Twice the receiver's budget, so that one answer can cover all its digests.
-	reader := sumReader{cluster: src.cluster, copies: src.copies, budget: 2 * sizes.PullScan}
+	reader := sumReader{cluster: src.cluster, copies: src.copies, budget: 2 * sizes.PullScan, digests: b.Digests}
 	bytes := 0
 	hasSpace := func() bool { return bytes < sizes.PullBytes && len(ans.Entries) < sizes.PullEntries }
 	read := func(p *location) bool {
@@ -124,40 +124,41 @@ func (src *source) listDifferences(to string, b *protocol.DiffRanges, ans *proto
 		bytes += x.Size()
 		return hasSpace()
 	}
-	ans.Next = b.From
-	for _, d := range b.Digests {
-		if reader.matches(d, isNeeded) {
+	for i, d := range b.Digests {
+		switch {
+		case reader.matches(d, isNeeded):
 			// With an equal sum, the receiver has the same promises and stamps. So the answer is
 			// complete without them.
-			ans.Next = startOf(d.Last + 1)
-		} else {
+		case d.IsDivisible && src.cluster.hasTokenParts():
+			// The receiver may know a newer cluster version than this member. If the answer were encoded
+			// without Unlisted, it would claim that the range is equal.
+			ans.Unlisted = append(ans.Unlisted, i)
+		default:
 			budget := max(reader.budget, sizes.PullEntries)
-			walk := rangeWalk{from: ans.Next, to: d.Last, budget: budget, selects: read, visit: list}
-			var done bool
-			ans.Next, done = walk.run(src.cluster, src.copies)
-			if !done {
+			walk := rangeWalk{from: d.From(b.From).Start(), to: d.Last, endKey: d.EndKey, budget: budget, selects: read, visit: list}
+			if next, done := walk.run(src.cluster, src.copies); !done {
+				ans.Next = next
 				return
 			}
 			reader.budget -= seekCost
 		}
-		ans.Done = d.Last == lastToken
+		ans.Next = d.End()
+		ans.Done = d.EndsRing()
 		if !hasSpace() || reader.budget <= 0 {
 			return
 		}
 	}
 }
 
-// areConsecutive reports whether there are digests, and they cover the tokens from first on without
-// a gap.
-func areConsecutive(digests []protocol.Digest, first ring.Token) bool {
+// areAscending reports whether each digest has some positions, and follows the previous one. Ranges that overlap
+// would make the work for a message unbounded.
+func areAscending(digests []protocol.Digest) bool {
 	for i, d := range digests {
-		wrapsAround := d.Last < d.First || i > 0 && first == 0
-		if d.First != first || wrapsAround {
+		if d.IsEmpty() || i > 0 && !digests[i-1].EndsBefore(d.Start()) {
 			return false
 		}
-		first = d.Last + 1
 	}
-	return len(digests) > 0
+	return true
 }
 
 // fetch answers a request for the whole copies of some keys, with as many as fit into one message.

@@ -9,7 +9,8 @@ import (
 )
 
 // Spool asks the caller to add new copies to the shard's spool, which is not part of the store yet.
-// Their tokens ascend, and are above those of the earlier ones. It needs exactly one Spooled.
+// They ascend in protocol.ByToken, and follow the earlier ones. They continue a token only if that has one actor
+// and its records. It needs exactly one Spooled.
 type Spool struct {
 	Shard int
 	Puts  []protocol.Put
@@ -39,7 +40,8 @@ func (*Ingested) IsInput() {}
 //	empty ──add──► open ──seal──► sealed ──Ingest──► ingesting ──Ingested──► empty
 //
 // An ingested copy replaces whatever the store has of its key. So the token of each spooled copy is
-// reserved, for the types with its replica counts:
+// reserved, for the types with its replica counts. Of the first token, only the keys from the first copy on are
+// reserved, so that the records of one actor may take several spools. For what is reserved, this holds:
 //   - It had no copy when it was reserved, and the key had no change that the store lacked.
 //   - The Core stores nothing there, and counts in no quorum for it.
 //   - The Core reads nothing there, because the store may have the copies before Ingested says so.
@@ -50,9 +52,11 @@ func (*Ingested) IsInput() {}
 type spool struct {
 	env *env
 
-	copies    []spooledCopy // by token
-	placement *placement    // when the first was added
-	counts    replicaCounts // of their types, in that placement
+	copies            []spooledCopy // by token
+	firstKey, lastKey protocol.Key  // of the first and the last copy
+	isMixed           bool          // the last token has the copies of several actors
+	placement         *placement    // when the first was added
+	counts            replicaCounts // of their types, in that placement
 	// missed lists the reserved keys that the cache knows as missing.
 	missed []protocol.Key
 
@@ -80,20 +84,36 @@ func (sp *spool) isEmpty() bool { return len(sp.copies) == 0 }
 // isReady reports whether the spool can take copies now.
 func (sp *spool) isReady() bool { return !sp.isWriting && !sp.isSealed }
 
-// isBefore reports whether a copy with the token t and the replica counts w may follow those in the spool.
-func (sp *spool) isBefore(t ring.Token, w replicaCounts) bool {
-	return sp.isEmpty() || w == sp.counts && t > sp.copies[len(sp.copies)-1].token
+// start returns the position of the first copy. The spool must not be empty.
+func (sp *spool) start() protocol.Position {
+	return protocol.Position{At: uint64(sp.copies[0].token), Key: sp.firstKey}
 }
 
-// reserves reports whether the spool has reserved the token t for an actor type.
-func (sp *spool) reserves(t ring.Token, typ string) bool {
+func (sp *spool) endsWith(t ring.Token) bool {
+	return !sp.isEmpty() && sp.copies[len(sp.copies)-1].token == t
+}
+
+// isBefore reports whether the next Spool may begin with c.
+func (sp *spool) isBefore(c receivedCopy) bool {
+	if sp.isEmpty() {
+		return true
+	}
+	// The store sorts the pages of the keys with one token in another order than these keys. Only for an
+	// actor and its records are both the same.
+	breaksPages := sp.endsWith(c.token) && (sp.isMixed || c.Key.Actor() != sp.lastKey.Actor())
+	last := receivedCopy{&protocol.SentCopy{Key: sp.lastKey}, sp.counts, sp.copies[len(sp.copies)-1].token}
+	return c.counts == sp.counts && last.compare(c) < 0 && !breaksPages
+}
+
+// reserves reports whether the spool has reserved the key k, which has the token t.
+func (sp *spool) reserves(t ring.Token, k protocol.Key) bool {
 	_, isFound := slices.BinarySearchFunc(sp.copies, t, func(c spooledCopy, t ring.Token) int { return cmp.Compare(c.token, t) })
-	return isFound && sp.placement.countsOf(typ) == sp.counts
+	return isFound && sp.placement.countsOf(k.Type) == sp.counts && sp.start().Compare(protocol.Position{At: uint64(t), Key: k}) <= 0
 }
 
 // reservesKey is like reserves, but computes the token only if it needs it.
 func (sp *spool) reservesKey(k protocol.Key) bool {
-	return !sp.isEmpty() && sp.reserves(k.Token(), k.Type)
+	return !sp.isEmpty() && sp.reserves(k.Token(), k)
 }
 
 // write passes the Puts of the copies that were last reserved on to the store.
@@ -124,10 +144,16 @@ func (sp *spool) seal() {
 	}
 }
 
-// mayReserve reports whether a copy of k with the token t may go into the spool. The sums must be built.
-func (c *copies) mayReserve(t ring.Token, k protocol.Key) bool {
+// isKnownEmptyFrom reports whether the token t is known to have no copy from the key k on, of the types with the
+// replica counts of k. The sums must be built.
+func (c *copies) isKnownEmptyFrom(t ring.Token, k protocol.Key) bool {
+	return c.sums.isKnownEmptyAt(t, c.sums.placement.countsOf(k.Type)) || c.spool.reserves(t, k)
+}
+
+// mayReserve reports whether a copy of k may go into the spool, if its token is empty from k on.
+func (c *copies) mayReserve(k protocol.Key) bool {
 	// A cached key may have a drop or a Load under way, which the ingestion must not overtake.
-	return c.cached(k) == nil && c.sums.isKnownEmptyAt(t, c.sums.placement.countsOf(k.Type))
+	return c.cached(k) == nil
 }
 
 // reserve reserves the token t for a copy that was received under the placement p, and returns its Put.
@@ -135,8 +161,11 @@ func (c *copies) reserve(t ring.Token, e *protocol.SentCopy, p *placement) proto
 	sp := &c.spool
 	if sp.isEmpty() {
 		sp.placement = p
+		sp.firstKey = e.Key
 		sp.counts = p.countsOf(e.Key.Type)
 	}
+	sp.isMixed = sp.endsWith(t) && (sp.isMixed || e.Key.Actor() != sp.lastKey.Actor())
+	sp.lastKey = e.Key
 	meta := protocol.CopyMeta{Promised: higher(e.Meta.Promised, e.Meta.Stamp.Epoch), Stamp: e.Meta.Stamp}
 	sp.copies = append(sp.copies, spooledCopy{t, c.sums.hasher.hash(e.Key, meta)})
 	pages := protocol.NewPages(e.Pages)
@@ -155,9 +184,17 @@ func (c *copies) releaseSpool() {
 	c.spool = spool{env: c.env}
 	if c.sums.isBuilt && c.sums.fits(sp.placement) {
 		table := c.sums.table(sp.counts)
+		from := sp.start()
+		var ofToken rangeSum
 		for _, x := range sp.copies {
-			table.add(x.token, rangeSum{x.hash, 1})
+			if uint64(x.token) != from.At {
+				c.sums.addFrom(table, from, ofToken)
+				from = startOf(x.token)
+				ofToken = rangeSum{}
+			}
+			ofToken.add(x.hash, 1)
 		}
+		c.sums.addFrom(table, from, ofToken)
 	} else {
 		// The sums were begun again meanwhile, and their scan has skipped the reserved tokens.
 		c.sums = newSums(c.sums.placement, c.env.cfg.Sizes.BucketBits)

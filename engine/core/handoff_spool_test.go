@@ -183,10 +183,10 @@ func TestCacheLearnsOfIngestedKeys(t *testing.T) {
 func TestReservationSparesTypesWithOtherReplicaCounts(t *testing.T) {
 	s := newSolo(t, "d")
 	v := s.next(protocol.Copy, "abc", "abcd")
-	v.Replicas["other"] = 2
+	v.Replicas["wide"] = 2
 	s.adopt(v)
 	s.copies.reserve(s.key.Token(), new(whole(s.key, metaOfB(5, 1))), s.cluster.placement)
-	if sp := &s.copies.spool; !sp.reserves(s.key.Token(), s.key.Type) || sp.reserves(s.key.Token(), "other") {
+	if sp := &s.copies.spool; !sp.reserves(s.key.Token(), s.key) || sp.reserves(s.key.Token(), protocol.Key{Type: "wide"}) {
 		t.Errorf("want the token reserved for the type %s alone", s.key.Type)
 	}
 }

@@ -27,6 +27,10 @@ type sums struct {
 	// count has its own table.
 	tables []*bucketTable
 
+	copiesPerPart int              // see Sizes.copiesPerPart; 0: buckets are not divided
+	large         queue[largePart] // names each part that has more copies
+	partBytes     int              // estimated memory of all parts
+
 	isBuilt bool
 	unbuilt protocol.Position // unless isBuilt, the tables have only the copies before it
 }
@@ -73,7 +77,7 @@ func (s *sums) replace(t ring.Token, k protocol.Key, before, after protocol.Copy
 		hash = s.hasher.hash(k, after)
 		change.add(hash, +1)
 	}
-	s.table(s.placement.countsOf(k.Type)).add(t, change)
+	s.add(s.table(s.placement.countsOf(k.Type)), protocol.Position{At: uint64(t), Key: k}, change)
 	return hash
 }
 
@@ -83,7 +87,7 @@ func (s *sums) table(w replicaCounts) *bucketTable {
 			return t
 		}
 	}
-	t := &bucketTable{counts: w, mask: s.mask}
+	t := &bucketTable{counts: w, mask: s.mask, parts: map[ring.Token][]part{}}
 	s.tables = append(s.tables, t)
 	return t
 }
@@ -105,6 +109,7 @@ type bucketTable struct {
 	counts replicaCounts
 	mask   ring.Token                       // as in sums
 	groups [1 << (64 - groupShift)][]bucket // by the high bits of their first tokens; sorted
+	parts  map[ring.Token][]part            // of the buckets that are divided, by their first tokens; sorted
 }
 
 // bucket takes 24 bytes, so the full tables of all shards take 6 MiB.
@@ -112,22 +117,22 @@ type bucket struct {
 	sum    protocol.Sum
 	copies int32
 	prefix uint16 // the high bits of its first token
-	// Its copies lie from the part lowest to the part highest, of partsPerBucket. A removal cannot narrow
+	// Its copies lie from the slice lowest to the slice highest, of slicesPerBucket. A removal cannot narrow
 	// these bounds, because the other copies are not known.
 	lowest, highest uint8
 }
 
 // occupied returns a range that has all copies of a bucket with the given tokens.
 func (b bucket) occupied(tokens protocol.TokenRange) protocol.TokenRange {
-	width := (tokens.Last-tokens.First)/partsPerBucket + 1
+	width := (tokens.Last-tokens.First)/slicesPerBucket + 1
 	last := tokens.First + ring.Token(b.highest)*width + (width - 1)
 	return protocol.TokenRange{First: tokens.First + ring.Token(b.lowest)*width, Last: last}
 }
 
 const (
-	groupShift     = 56
-	prefixShift    = 48
-	partsPerBucket = 256
+	groupShift      = 56
+	prefixShift     = 48
+	slicesPerBucket = 256
 )
 
 // search returns where the bucket of token at is, or would be inserted.
@@ -139,21 +144,24 @@ func (t *bucketTable) search(at ring.Token) (group, i int, prefix uint16) {
 	return group, sort.Search(len(buckets), func(i int) bool { return buckets[i].prefix >= prefix }), prefix
 }
 
-func (t *bucketTable) add(at ring.Token, change rangeSum) {
+// add applies a change to the bucket of a token, and returns its new sum. Only sums.add may call it.
+func (t *bucketTable) add(at ring.Token, change rangeSum) rangeSum {
 	group, i, prefix := t.search(at)
 	buckets := t.groups[group]
 	if i == len(buckets) || buckets[i].prefix != prefix {
-		buckets = slices.Insert(buckets, i, bucket{prefix: prefix, lowest: partsPerBucket - 1})
+		buckets = slices.Insert(buckets, i, bucket{prefix: prefix, lowest: slicesPerBucket - 1})
 	}
-	part := uint8((at & t.mask) / (t.mask/partsPerBucket + 1))
-	buckets[i].lowest = min(buckets[i].lowest, part)
-	buckets[i].highest = max(buckets[i].highest, part)
+	slice := uint8((at & t.mask) / (t.mask/slicesPerBucket + 1))
+	buckets[i].lowest = min(buckets[i].lowest, slice)
+	buckets[i].highest = max(buckets[i].highest, slice)
 	buckets[i].sum = buckets[i].sum.Xor(change.sum)
 	buckets[i].copies += int32(change.copies)
-	if buckets[i].copies == 0 {
+	whole := rangeSum{buckets[i].sum, int(buckets[i].copies)}
+	if whole.copies == 0 {
 		buckets = slices.Delete(buckets, i, i+1)
 	}
 	t.groups[group] = buckets
+	return whole
 }
 
 // firstPart returns the tokens that r shares with the first bucket that overlaps it and has copies.
@@ -211,6 +219,7 @@ func (c *copies) buildSums(view *cluster) {
 	if s.isBuilt || s.placement == nil {
 		return
 	}
+	s.copiesPerPart = c.env.cfg.Sizes.copiesPerPart()
 	s.unbuilt, s.isBuilt = rangeWalk{
 		from: s.unbuilt, to: lastToken, budget: c.env.memberWalkBudget(),
 		selects: func(*location) bool { return true },
@@ -221,52 +230,97 @@ func (c *copies) buildSums(view *cluster) {
 	}.run(view, c)
 }
 
-// sumReader computes the sums of token ranges, once sums.isBuilt. It reads copies only where the
-// end of a range lies between those of a bucket.
+// sumReader computes the sums of ranges, once sums.isBuilt. It reads copies only where the
+// end of a range lies between those of a bucket, or of a part if that is divided.
 type sumReader struct {
 	cluster *cluster
 	copies  *copies
 	budget  int // the number of copies that it may still read; see seekCost
-	// cutCost is the cost of reading all buckets that its ranges have cut. A member with other copies beside
+	// cutCost is the cost of reading all buckets or parts that its ranges have cut. A member with other copies beside
 	// these ranges may have to.
 	cutCost int
+	// digests are those of the message that it answers, in order. The pieces of a part then cost one scan.
+	digests []protocol.Digest
+
+	// The latest scan. No copy changes while a sumReader is in use.
+	scanned protocol.KeyRange
+	entries []part // one for each copy in scanned, of any table
+}
+
+// scan reads the copies of r, or only the first maxCopies.
+func (x *sumReader) scan(r protocol.KeyRange, maxCopies int) {
+	x.scanned = r
+	x.entries = x.entries[:0]
+	x.copies.scanKeys(r, func(e *protocol.Entry) bool {
+		if len(x.entries) == maxCopies {
+			x.scanned = r.Before(e.Position)
+			return false
+		}
+		x.entries = append(x.entries, part{e.Position, rangeSum{x.copies.sums.hasher.hash(e.Key, e.Meta), 1}})
+		return true
+	})
+	x.budget -= seekCost + len(x.entries)
+}
+
+// hasScanned reports whether entries has all copies of r. It may err toward false.
+func (x *sumReader) hasScanned(r protocol.KeyRange) bool {
+	return len(x.entries) > 0 && r.Intersect(x.scanned) == r
+}
+
+// read returns the sum of the copies in r with the replica counts w, from a scan. That goes on through the
+// digests that follow r without a gap, to the end of the bucket or part that has it.
+func (x *sumReader) read(r, within protocol.KeyRange, w replicaCounts) (out rangeSum, ok bool) {
+	if !x.hasScanned(r) {
+		if x.budget <= 0 {
+			return out, false
+		}
+		ahead := r
+		for _, d := range x.digests {
+			if d.Start() == ahead.End() && within.Contains(d.Start()) && !ahead.EndsRing() {
+				ahead = extend(ahead, d.Intersect(within))
+			}
+		}
+		if x.scan(ahead, x.budget); r.Intersect(x.scanned) != r {
+			return out, false
+		}
+	}
+	for _, e := range x.entries {
+		if r.Contains(e.from) && x.copies.sums.placement.countsOf(e.from.Key.Type) == w {
+			out.add(e.sum, e.copies)
+		}
+	}
+	return out, true
 }
 
 // sum returns the sum of the copies in r whose types have the replica counts w. If the budget does
 // not suffice, ok is false.
-func (x *sumReader) sum(r protocol.TokenRange, w replicaCounts) (out rangeSum, ok bool) {
+func (x *sumReader) sum(r protocol.KeyRange, w replicaCounts) (out rangeSum, ok bool) {
 	s := &x.copies.sums
-	addCopy := func(e *protocol.Entry) bool {
-		if s.placement.countsOf(e.Key.Type) == w {
-			out.add(s.hasher.hash(e.Key, e.Meta), 1)
+	table := s.table(w)
+	for tokens, b := range table.overlapping(r.TokenRange) {
+		if all := tokens.AllKeys(); all.Intersect(r) != all {
+			x.cutCost += seekCost + min(int(b.copies), s.copiesPerPart)
 		}
-		x.budget--
-		return x.budget > 0
-	}
-	for tokens, b := range s.table(w).overlapping(r) {
-		if intersect(tokens, r) != tokens {
-			x.cutCost += seekCost + int(b.copies)
+		for keys, known := range table.sumsIn(tokens, b, r) {
+			switch shared := keys.Intersect(r); {
+			case shared.IsEmpty() || known.copies == 0: // all its copies are beside r
+			case shared == keys:
+				out.add(known.sum, known.copies)
+			default:
+				cut, ok := x.read(shared, keys, w)
+				if !ok {
+					return rangeSum{}, false
+				}
+				out.add(cut.sum, cut.copies)
+			}
 		}
-		tokens = b.occupied(tokens)
-		part := intersect(tokens, r)
-		if part.Last < part.First {
-			continue // all its copies are beside r
-		}
-		if part == tokens {
-			out.add(b.sum, int(b.copies))
-			continue
-		}
-		if x.budget <= 0 || !x.copies.scan(protocol.ByToken, startOf(part.First), uint64(part.Last), addCopy) {
-			return rangeSum{}, false
-		}
-		x.budget -= seekCost
 	}
 	return out, true
 }
 
 // sumWhere returns the sum of the selected copies in r, whatever their replica counts. If the
 // budget does not suffice, ok is false.
-func (x *sumReader) sumWhere(r protocol.TokenRange, selects func(*location) bool) (out rangeSum, ok bool) {
+func (x *sumReader) sumWhere(r protocol.KeyRange, selects func(*location) bool) (out rangeSum, ok bool) {
 	for _, t := range x.copies.sums.tables {
 		for part := range x.selectedParts(t, r, selects) {
 			s, ok := x.sum(part, t.counts)
@@ -282,15 +336,15 @@ func (x *sumReader) sumWhere(r protocol.TokenRange, selects func(*location) bool
 // matches reports whether the selected copies in the range of a digest are known to have its sum.
 func (x *sumReader) matches(d protocol.Digest, selects func(*location) bool) bool {
 	if d.Sum.IsZero() {
-		return x.isKnownEmpty(d.TokenRange, selects)
+		return x.isKnownEmpty(d.KeyRange, selects)
 	}
-	own, isKnown := x.sumWhere(d.TokenRange, selects)
+	own, isKnown := x.sumWhere(d.KeyRange, selects)
 	return isKnown && own.sum == d.Sum
 }
 
 // isKnownEmpty reports whether the buckets alone show that r has no selected copy. The range of an
 // empty receiver may be the whole ring, so it stops at the first bucket that may have one.
-func (x *sumReader) isKnownEmpty(r protocol.TokenRange, selects func(*location) bool) bool {
+func (x *sumReader) isKnownEmpty(r protocol.KeyRange, selects func(*location) bool) bool {
 	// It has no budget for reads, because a copy that it found would be read again to be listed.
 	buckets := sumReader{cluster: x.cluster, copies: x.copies}
 	for _, t := range x.copies.sums.tables {
@@ -305,16 +359,16 @@ func (x *sumReader) isKnownEmpty(r protocol.TokenRange, selects func(*location) 
 
 // selectedParts returns the parts of a table's buckets that are in r and whose locations meet a
 // condition.
-func (x *sumReader) selectedParts(t *bucketTable, r protocol.TokenRange, selects func(*location) bool) iter.Seq[protocol.TokenRange] {
-	return func(yield func(protocol.TokenRange) bool) {
-		for rest := r; ; {
+func (x *sumReader) selectedParts(t *bucketTable, r protocol.KeyRange, selects func(*location) bool) iter.Seq[protocol.KeyRange] {
+	return func(yield func(protocol.KeyRange) bool) {
+		for rest := r.TokenRange; ; {
 			part, ok := t.firstPart(rest)
 			if !ok {
 				return
 			}
 			if p, arc := x.cluster.placeArc(part.First, t.counts); selects(p) {
 				part = x.cluster.prefixWhere(part, t.counts, selects)
-				if !yield(part) {
+				if !yield(r.Intersect(part.AllKeys())) {
 					return
 				}
 			} else {

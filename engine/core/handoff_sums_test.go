@@ -75,7 +75,7 @@ func TestSumOfAnyRange(t *testing.T) {
 				}
 			}
 			reader := sumReader{cluster: c.cluster, copies: c.copies, budget: 1 << 20}
-			if got, ok := reader.sumWhere(tokens, isHeld); got != want || !ok {
+			if got, ok := reader.sumWhere(tokens.AllKeys(), isHeld); got != want || !ok {
 				t.Fatalf("%d bits, tokens %x: got %v, %t, want %v", bits, tokens, got, ok, want)
 			}
 		}
@@ -139,8 +139,8 @@ func TestMalformedDigestsAreRejected(t *testing.T) {
 	for _, second := range []protocol.TokenRange{{First: 0, Last: 9}, {First: 9, Last: 20}, {First: 10, Last: 0}} {
 		digests := []protocol.Digest{{TokenRange: protocol.TokenRange{Last: 9}}, {TokenRange: second}}
 		code := a.sweep.comparison.admit(&protocol.Message{Version: 2}, replicaCounts{2, 2}, digests)
-		if code != protocol.CodeRejected || areConsecutive(digests, 0) {
-			t.Errorf("%v: got %s for a Compare and %t for a Pull, want rejected and false", second, code, areConsecutive(digests, 0))
+		if code != protocol.CodeRejected || areAscending(digests) {
+			t.Errorf("%v: got %s for a Compare and %t for a Pull, want rejected and false", second, code, areAscending(digests))
 		}
 	}
 }
@@ -180,7 +180,7 @@ func TestSumsOfCutBucketsRarelyNeedReads(t *testing.T) {
 	c.storage().reads = 0
 	for _, x := range have.Copies {
 		first := x.Key.Token() &^ mask
-		reader.sum(protocol.TokenRange{First: first, Last: first + mask/3}, c.cluster.placement.countsOf(x.Key.Type))
+		reader.sum(protocol.KeyRange{First: first, Last: first + mask/3}, c.cluster.placement.countsOf(x.Key.Type))
 	}
 	if got, limit := c.storage().reads, len(have.Copies)/20; got > limit || reader.cutCost < seekCost*len(have.Copies) {
 		t.Errorf("got %d reads for cuts with the cost %d, want at most %d and a cut for each copy", got, reader.cutCost, limit)

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
-	"chainmail/ring"
 )
 
 const (
@@ -221,6 +220,9 @@ func (w *sweep) countOrphans() int {
 	for _, r := range w.comparison.results {
 		n += r.orphans
 	}
+	for _, r := range w.comparison.toDivide {
+		n += r.orphans
+	}
 	return max(n, w.lastOrphans)
 }
 
@@ -295,7 +297,7 @@ func (w *sweep) scanCopies() {
 func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
 	offeredBefore := w.orphans
 	next, done := rangeWalk{
-		from: protocol.Position{At: uint64(r.First), Key: r.firstKey}, to: r.Last, budget: *budget,
+		from: r.Start(), to: r.Last, endKey: r.EndKey, budget: *budget,
 		selects: func(*location) bool { return true },
 		visit: func(e *protocol.Entry, p *location) bool {
 			*budget--
@@ -309,27 +311,26 @@ func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
 		},
 	}.run(w.cluster, w.copies)
 	*budget -= seekCost
-	scanned := r.TokenRange
+	scanned := r.KeyRange
 	if !done {
-		scanned.Last = ring.Token(next.At)
+		scanned = r.Before(next)
+		r.KeyRange = r.From(next)
 	}
 	if w.orphans > offeredBefore {
 		// A later scan of this range checks that the offered orphans are gone.
 		w.noteOffering(scanned, r.counts)
 	}
-	r.First = ring.Token(next.At)
-	r.firstKey = next.Key
 	return done
 }
 
-// noteOffering records a range in which the scan has offered orphans. It joins the parts of a scan
-// that share a token, so that the next scan reads no copy twice.
-func (w *sweep) noteOffering(tokens protocol.TokenRange, of replicaCounts) {
-	if n := len(w.offering); n > 0 && w.offering[n-1].counts == of && w.offering[n-1].Last == tokens.First {
-		w.offering[n-1].Last = tokens.Last
+// noteOffering records a range in which the scan has offered orphans. It joins adjacent ranges, because each
+// costs the next scan a seek.
+func (w *sweep) noteOffering(keys protocol.KeyRange, of replicaCounts) {
+	if n := len(w.offering); n > 0 && w.offering[n-1].counts == of && w.offering[n-1].End() == keys.Start() && !w.offering[n-1].EndsRing() {
+		w.offering[n-1].KeyRange = extend(w.offering[n-1].KeyRange, keys)
 		return
 	}
-	r := comparedRange{Digest: protocol.Digest{TokenRange: tokens}, counts: of, differs: true}
+	r := comparedRange{KeyRange: keys, counts: of, differs: true}
 	w.offering = append(w.offering, r)
 }
 

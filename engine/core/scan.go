@@ -55,6 +55,16 @@ func (c *copies) scan(x protocol.Index, from protocol.Position, to uint64, visit
 	return more
 }
 
+// scanKeys is like scan, for the copies in a range of protocol.ByToken.
+func (c *copies) scanKeys(r protocol.KeyRange, visit func(*protocol.Entry) bool) (done bool) {
+	isBeyond := false
+	done = c.scan(protocol.ByToken, r.Start(), uint64(r.Last), func(e *protocol.Entry) bool {
+		isBeyond = r.EndsBefore(e.Position)
+		return !isBeyond && visit(e)
+	})
+	return done || isBeyond
+}
+
 // isOutdatedInStore reports whether the store may lack the last change of a key's copy, or may have a
 // copy that the Core must not see yet.
 func (c *copies) isOutdatedInStore(k protocol.Key) bool {
@@ -209,6 +219,7 @@ func (p *pass) advance(c *copies, x protocol.Index, to uint64, interval protocol
 type rangeWalk struct {
 	from    protocol.Position      // inclusive
 	to      ring.Token             // inclusive
+	endKey  protocol.Key           // see protocol.KeyRange
 	budget  int                    // number of copies after which the part ends; at least 1
 	selects func(p *location) bool // chooses the keys to visit by their location
 	// visit is called for each selected copy. The part ends once it has returned false.
@@ -225,11 +236,12 @@ const (
 func costOfBytes(bytes int) int { return bytes / bytesPerCopy }
 
 // run visits the selected copies in order, and seeks past the arcs that have no selected keys. It
-// returns the first position that it has not covered, and whether that is beyond w.to.
+// returns the first position that it has not covered, and whether that is beyond its range.
 func (w rangeWalk) run(view *cluster, store *copies) (next protocol.Position, done bool) {
+	keys := protocol.KeyRange{Last: w.to, EndKey: w.endKey}
 	for next = w.from; w.budget > 0; w.budget -= seekCost {
 		skipsRest := false
-		reachedEnd := store.scan(protocol.ByToken, next, uint64(w.to), func(e *protocol.Entry) bool {
+		reachedEnd := store.scanKeys(keys.From(next), func(e *protocol.Entry) bool {
 			if w.budget <= 0 {
 				next = e.Position
 				return false
@@ -250,7 +262,7 @@ func (w rangeWalk) run(view *cluster, store *copies) (next protocol.Position, do
 			return !seeks
 		})
 		if reachedEnd || skipsRest {
-			return startOf(w.to + 1), true
+			return keys.End(), true
 		}
 	}
 	return next, false

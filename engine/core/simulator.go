@@ -26,16 +26,22 @@ func (c *Core) Snapshot() (out []protocol.StoredCopy) {
 }
 
 // SumsMatchCopies reports whether the sums of all buckets equal those of a scan of the copies,
-// and their bounds include them.
+// and their bounds include them. It checks their parts too.
 func (c *Core) SumsMatchCopies() bool {
 	kept := &c.copies.sums
 	if kept.placement == nil {
 		return true
 	}
 	scanned := newSums(c.cluster.placement, c.env.cfg.Sizes.BucketBits)
+	ofParts := map[*part]rangeSum{}
 	c.copies.scan(protocol.ByToken, protocol.Position{}, lastAt, func(e *protocol.Entry) bool {
-		if kept.covers(e.Position) {
-			scanned.update(ring.Token(e.At), e.Key, protocol.CopyMeta{}, e.Meta)
+		if !kept.covers(e.Position) {
+			return true
+		}
+		hash := scanned.replace(ring.Token(e.At), e.Key, protocol.CopyMeta{}, e.Meta, protocol.Sum{})
+		if parts := kept.table(kept.placement.countsOf(e.Key.Type)).parts[ring.Token(e.At)&^kept.mask]; parts != nil {
+			p := &parts[indexOfPart(parts, e.Position)]
+			ofParts[p] = rangeSum{ofParts[p].sum.Xor(hash), ofParts[p].copies + 1}
 		}
 		return true
 	})
@@ -48,6 +54,14 @@ func (c *Core) SumsMatchCopies() bool {
 	for _, t := range kept.tables {
 		if !slices.EqualFunc(t.groups[:], scanned.table(t.counts).groups[:], allMatch) {
 			return false
+		}
+		for _, parts := range t.parts { // the order does not matter
+			for i := range parts {
+				isForgotten := parts[i].copies > kept.copiesPerPart && !kept.isSplitting()
+				if parts[i].rangeSum != ofParts[&parts[i]] || isForgotten {
+					return false
+				}
+			}
 		}
 	}
 	return len(scanned.tables) == len(kept.tables)

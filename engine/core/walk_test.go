@@ -22,8 +22,10 @@ func TestDigestsFindEveryDifference(t *testing.T) {
 	listed, src := map[protocol.Key]bool{}, &sourceState{id: "a"}
 	for ans := (protocol.RangesDiffed{}); !ans.Done; src.from = ans.Next {
 		ans = protocol.RangesDiffed{}
+		src.diff.unasked = []unaskedRange{{KeyRange: protocol.KeyRange{Last: lastToken}.From(src.from)}}
+		digests, _ := b.receiver.takeDigests(&session{mode: protocol.PullSwitch}, src)
 		a.source.listDifferences("b", &protocol.DiffRanges{PullID: protocol.PullID{Mode: protocol.PullSwitch}, From: src.from,
-			Digests: b.receiver.digests(&session{mode: protocol.PullSwitch}, src, diffPart{from: src.from, last: lastToken})}, &ans)
+			Digests: digests}, &ans)
 		for _, e := range ans.Entries {
 			listed[e.Key] = true
 		}

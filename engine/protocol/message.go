@@ -207,14 +207,17 @@ type CopyRanges struct {
 	Ranges                 []TokenRange // in ascending order
 	Replicas, NextReplicas int
 	MaxBytes               int
+	FirstKey               Key // of the first token, it asks only for the keys from this one on
 }
 
 // RangesCopied answers a CopyRanges with the copies before the token Next, where 0 is the end of the
-// ring. It may lack copies of its last token.
+// ring, and those of Next before NextKey. Before upgrade.TokenParts, it has no NextKey, and may lack copies
+// of its last token.
 type RangesCopied struct {
 	PullID
 	Code    Code
 	Next    ring.Token
+	NextKey Key
 	Entries []SentCopy
 }
 
@@ -222,14 +225,14 @@ type RangesCopied struct {
 type DiffRanges struct {
 	PullID
 	From Position // the first position in ByToken that it asks for
-	// Digests are the receiver's consecutive range digests, over the keys that it needs from this
-	// source. The first begins at the token of From.
+	// Digests are the receiver's range digests, over the keys that it needs from this source. They ascend,
+	// and the first has From. Before upgrade.TokenParts, they are consecutive.
 	Digests []Digest
 }
 
 // RangesDiffed answers a DiffRanges. It lists the copies of the ranges whose digests differ, without
-// their pages. It is complete from DiffRanges.From to before Next or, if Done is true, to the end of the
-// ring.
+// their pages. It is complete for these ranges, except the unlisted ones, from DiffRanges.From to before Next
+// or, if Done is true, to the end of the ring.
 type RangesDiffed struct {
 	PullID
 	Code    Code
@@ -237,6 +240,8 @@ type RangesDiffed struct {
 	Next    Position
 	Done    bool
 	Entries []SentCopy
+	// Unlisted has the indexes of the digests with IsDivisible that may differ.
+	Unlisted []int
 }
 
 // PullKey asks a source for its whole copy of one key, because a call waits for it.
@@ -400,12 +405,15 @@ func (*TombstoneChecked) Kind() Kind { return KindTombstoneChecked }
 // TokenRange is the tokens from First to Last, inclusive. It never wraps around.
 type TokenRange struct{ First, Last ring.Token }
 
-// Digest is a range digest: the Sum of some copies in a range of tokens. The message that carries
+// Digest is a range digest: the Sum of some copies in a range of keys. The message that carries
 // it says which. If two members compute the same digest, they have the same promises and stamps,
-// even if they use different placements.
+// even if they use different placements. Before upgrade.TokenParts, it has only whole tokens and a Sum.
 type Digest struct {
-	TokenRange
+	KeyRange
 	Sum Sum
+	// IsDivisible asks the source of a DiffRanges not to list the copies of the range. If it differs, the
+	// receiver sends the digests of its pieces.
+	IsDivisible bool
 }
 
 // Sum identifies a set of copies. It is the XOR of a 128-bit keyed hash of each copy's key, promise

@@ -37,8 +37,9 @@ const (
 )
 
 // Spool adds copies to the spool of a shard. The store must have nothing of their keys until Ingest has
-// returned. Their tokens must ascend, and be above those in the spool. Spool calls yield every few
-// microseconds, while it holds no lock. It retains puts.
+// returned. They must ascend in protocol.ByToken, and follow those in the spool. They may continue its last token
+// only if that has one actor and its records. Spool calls yield every few microseconds, while it holds no lock. It
+// retains puts.
 //
 // Spool, Seal and Ingest must not run at the same time. A restart empties all spools.
 func (s *Store) Spool(ctx context.Context, shard int, puts []protocol.Put, yield func()) (protocol.SpoolSize, error) {

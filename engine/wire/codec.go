@@ -2,6 +2,7 @@ package wire
 
 import (
 	"fmt"
+	"math"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -369,11 +370,17 @@ func (c *coder) pull(b protocol.Body) {
 		c.num(&b.Replicas, maxCount)
 		c.num(&b.NextReplicas, maxCount)
 		c.num(&b.MaxBytes, protocol.MaxMessageBytes)
+		if c.cluster >= upgrade.TokenParts {
+			c.key(&b.FirstKey)
+		}
 	case *protocol.RangesCopied:
 		c.pullID(&b.PullID)
 		c.code(&b.Code)
 		c.u64((*uint64)(&b.Next))
 		c.entries(&b.Entries)
+		if c.cluster >= upgrade.TokenParts {
+			c.key(&b.NextKey)
+		}
 	case *protocol.DiffRanges:
 		c.pullID(&b.PullID)
 		c.position(&b.From)
@@ -385,6 +392,9 @@ func (c *coder) pull(b protocol.Body) {
 		c.position(&b.Next)
 		c.flag(&b.Done)
 		c.entries(&b.Entries)
+		if c.cluster >= upgrade.TokenParts {
+			list(c, &b.Unlisted, 1, maxSet, func(i *int) { c.num(i, math.MaxInt32) })
+		}
 	case *protocol.PullKey:
 		c.pullID(&b.PullID)
 		c.key(&b.Key)
@@ -394,14 +404,6 @@ func (c *coder) pull(b protocol.Body) {
 		c.key(&b.Key)
 		c.entries(&b.Entries)
 	}
-}
-
-func (c *coder) digests(all *[]protocol.Digest) {
-	list(c, all, 32, unlimited, func(d *protocol.Digest) {
-		c.tokens(&d.TokenRange)
-		c.u64(&d.Sum[0])
-		c.u64(&d.Sum[1])
-	})
 }
 
 func (c *coder) position(p *protocol.Position) {

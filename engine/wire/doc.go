@@ -26,7 +26,10 @@
 //	         [epoch promised], [list of pages]
 //	         flags: 1 the promise is the stamp's epoch, 2 no stamp, 4 pages follow,
 //	         8 epoch is abbreviated
-//	digest = first token (8), last token (8), sum (16)
+//	digest = flags, [first token (8), key], [last token (8)], [key end], sum (16)
+//	         flags: 1 it begins where the previous one ends, 2 the last token is the first,
+//	         4 it ends at a key, 8 it is divisible
+//	         before cluster version 5: first token (8), last token (8), sum (16)
 //	result = code (1), app code (2), string text, bytes body, stamp, word owner, uv version,
 //	         bool has side effects
 //

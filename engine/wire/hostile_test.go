@@ -80,7 +80,8 @@ func keysIn(v reflect.Value) (keys []*protocol.Key) {
 		}
 	case v.Kind() == reflect.Struct && v.Type() != reflect.TypeFor[protocol.Position]():
 		for field, value := range v.Fields() {
-			if field.Name != "Path" {
+			isBound := field.Name == "FirstKey" || field.Name == "EndKey" || field.Name == "NextKey" // of a scan
+			if field.Name != "Path" && !isBound {
 				keys = append(keys, keysIn(value)...)
 			}
 		}

@@ -68,12 +68,12 @@ func samples() []protocol.Message {
 		&protocol.Probe{Op: 1, Key: k, Stamp: protocol.Stamp{Epoch: e, Seq: 2}},
 		&protocol.Confirmed{Op: 1, Key: k, Code: protocol.CodeHandedOver, Promised: e},
 		&protocol.CopyRanges{PullID: protocol.PullID{Session: 6, Mode: protocol.PullCopy, Seq: 2},
-			Ranges: []protocol.TokenRange{{First: 1, Last: 1 << 63}}, Replicas: 3, NextReplicas: 4, MaxBytes: 9},
-		&protocol.RangesCopied{PullID: pull, Code: protocol.CodeStale, Next: 1 << 63, Entries: entries},
+			Ranges: []protocol.TokenRange{{First: 1, Last: 1 << 63}}, Replicas: 3, NextReplicas: 4, MaxBytes: 9, FirstKey: k},
+		&protocol.RangesCopied{PullID: pull, Code: protocol.CodeStale, Next: 1 << 63, NextKey: k, Entries: entries},
 		&protocol.DiffRanges{PullID: pull, From: protocol.Position{At: 5, Key: k},
-			Digests: []protocol.Digest{{TokenRange: protocol.TokenRange{Last: 1 << 63}}, {Sum: protocol.Sum{1, 1 << 62}}}},
+			Digests: []protocol.Digest{{Last: 1 << 63, EndKey: k, IsDivisible: true}, {FirstKey: k, Sum: protocol.Sum{1, 1 << 62}}}},
 		&protocol.RangesDiffed{PullID: pull, Code: protocol.CodeReceiving, Empty: true,
-			Next: protocol.Position{At: 6, Key: k}, Done: true, Entries: entries[1:2]},
+			Next: protocol.Position{At: 6, Key: k}, Done: true, Entries: entries[1:2], Unlisted: []int{0, 300}},
 		&protocol.PullKey{PullID: protocol.PullID{Session: 6, Mode: protocol.PullRefill, Seq: 2}, Key: k},
 		&protocol.KeyPulled{PullID: pull, Code: protocol.CodeMoved, Key: k, Entries: entries[:1]},
 		&protocol.LossCheck{Seq: 5},
@@ -484,5 +484,25 @@ func TestCountsTakeNoMemory(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// The pieces of a divided token are most digests of a large comparison.
+func TestDigestOfAPieceIsSmall(t *testing.T) {
+	const pieces, maxBytes = 100, 22
+	var b protocol.Compare
+	rest := protocol.KeyRange{First: 1 << 60, Last: 1 << 60}
+	for i := range pieces {
+		end := protocol.Position{At: 1 << 60, Key: protocol.Key{Type: "tenant@outcome", Name: fmt.Sprintf("%03d", i)}}
+		b.Digests = append(b.Digests, protocol.Digest{KeyRange: rest.Before(end), Sum: protocol.Sum{1, 2}})
+		rest = rest.From(end)
+	}
+	m := protocol.Message{Cluster: upgrade.TokenParts, Body: &b}
+	frame := encode(&m, 0)
+	if got, err := decode(frame, 0); err != nil || !reflect.DeepEqual(got, m) {
+		t.Errorf("got %+v, %v, want %+v", got.Body, err, b)
+	}
+	if got := len(frame) / pieces; got > maxBytes {
+		t.Errorf("got %d bytes for each digest, want at most %d", got, maxBytes)
 	}
 }
