@@ -92,7 +92,7 @@ func (c *checks) pick(n int) *history {
 		c.gens[n]++
 	}
 	for {
-		k := protocol.Key{Type: c.s.o.kindOf(n), Name: fmt.Sprintf("k%d.%d", n, c.gens[n])}
+		k := c.s.o.crowded(protocol.Key{Type: c.s.o.kindOf(n), Name: fmt.Sprintf("k%d.%d", n, c.gens[n])}, n)
 		h := c.keys[k]
 		if h == nil {
 			h = newHistory(k)

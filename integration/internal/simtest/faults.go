@@ -29,7 +29,8 @@ var reachKinds = []string{
 	"cold-read", "early-answer", "early-copy", "empty-bulk-copy", "equal-sum", "evicted", "expired", "farewell",
 	"fetch-cut", "floor-restored", "handed-over", "inapplicable", "inapplicable-repeat", "later-write", "left",
 	"load", "ingestion", "local-read", "orphan-kept", "overload", "passed-on", "pull-cut", "snapshot", "stale-bulk-copy",
-	"stored-unfilled", "together", "too-large", "watched",
+	"stored-unfilled", "together", "token-compared-in-parts", "token-compared-whole", "token-copied-in-parts",
+	"token-filled-in-parts", "token-ingested-in-parts", "too-large", "unlisted-range", "watched",
 }
 
 // reach counts a hit of a coverage point.

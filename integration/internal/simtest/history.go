@@ -12,6 +12,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/view"
 )
 
 // history records the calls of one key and their results, for the linearizability check.
@@ -87,7 +88,7 @@ func newHistory(k protocol.Key) *history {
 }
 
 // grows reports whether actors of a type are append-only lists.
-func grows(typ string) bool { return typ == "list" || typ == "act" || typ == "loc" }
+func grows(typ string) bool { return view.PlacedAs(typ) == "list" || typ == "act" || typ == "loc" }
 
 // full reports whether the history has reached the size limit for porcupine, so that clients must
 // switch to another key.

@@ -100,6 +100,7 @@ var types = map[string]protocol.TypeConfig{
 // allTypes returns types plus those that members do not register.
 func (o *Cluster) allTypes() map[string]protocol.TypeConfig {
 	all := maps.Clone(types)
+	all[protocol.OutcomeType] = types["box"] // of all records; see Load.Crowds
 	if o.Probes {
 		for name, config := range types {
 			config.Queries = []string{get}

@@ -43,6 +43,7 @@ type Cluster struct {
 
 	PurgeAfter time.Duration // tombstone retention; 0: as in production
 	SweepEvery time.Duration // 0: as in production
+	OlderFor   time.Duration // its version stays below upgrade.TokenParts for at least so long
 	Probes     bool          // the method get may run without an epoch
 }
 
@@ -67,6 +68,7 @@ type Load struct {
 	Local    bool          // all keys are of a type with local reads
 	Extra    bool          // some keys are of the type with many local reads
 	Fresh    float64       // fraction of calls that use a new key
+	Crowds   int           // number of actors of a type whose records its keys are; 0: no key is a record
 	Watchers int           // number of single-key watchers
 	Messages bool          // some keys exchange durable messages
 	// Conditions is the fraction of the writes to counters, registers and boxes whose effect depends
@@ -323,6 +325,8 @@ func Draw(seed uint64) Options {
 	}
 	if r.IntN(20) == 0 {
 		o.losePurges(r)
+	} else if r.IntN(6) == 0 {
+		o.addCrowds(r)
 	}
 	return o
 }
@@ -654,6 +658,8 @@ var faultSwitches = []struct {
 	{"sweeps", func(o *Options) { o.Cluster.SweepEvery = 0 }},
 	{"ttl", func(o *Options) { o.Load.TTL = 0 }},
 	{"cancels", func(o *Options) { o.Load.Cancels = 0 }},
+	{"crowds", func(o *Options) { o.Load.Crowds = 0 }},
+	{"older", func(o *Options) { o.Cluster.OlderFor = 0 }},
 	{"probes", func(o *Options) { o.Cluster.Probes = false }},
 	{"fresh", func(o *Options) { o.Load.Fresh = 0 }},
 	{"watchers", func(o *Options) { o.Load.Watchers = 0 }},

@@ -9,6 +9,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
 
@@ -211,7 +212,11 @@ func (l *oracle) bootstrap() {
 		Replicas: o.Replicas, Limits: membership.Limits{Rate: o.Rate}}})
 	var add []string
 	for i, h := range l.s.hosts {
-		l.apply(membership.Command{Register: h.registration(0)})
+		registration := h.registration(0)
+		if o.OlderFor > 0 { // until the member registers again
+			registration.Member.Supports.Newest = min(registration.Member.Supports.Newest, upgrade.TokenParts-1)
+		}
+		l.apply(membership.Command{Register: registration})
 		if i < o.Start {
 			add = append(add, h.id)
 		}
@@ -306,7 +311,7 @@ func (l *oracle) drive() {
 	switch {
 	case membership.Ready(&l.p):
 		l.propose(membership.Command{Advance: &membership.Advance{Version: l.p.Version, Stage: l.p.Stage}}, nil)
-	case l.s.o.Faults.Upgrades && l.upgradable():
+	case (l.s.o.Faults.Upgrades || l.s.o.Cluster.OlderFor > 0) && l.upgradable():
 		l.propose(membership.Command{Upgrade: &membership.Upgrade{To: l.p.Upgrade().Newest}}, nil)
 	case l.p.Releasable():
 		l.s.fault("release")
@@ -318,7 +323,8 @@ func (l *oracle) drive() {
 // phase, the operator usually waits even if an upgrade is possible.
 func (l *oracle) upgradable() bool {
 	u := l.p.Upgrade()
-	return u.Newest > u.Version && len(u.Prevents) == 0 && (l.s.calm || l.s.chance(0.1))
+	isDue := l.s.now >= protocol.Time(l.s.o.Cluster.OlderFor)
+	return isDue && u.Newest > u.Version && len(u.Prevents) == 0 && (l.s.calm || l.s.chance(0.1))
 }
 
 func (l *oracle) mark(h *host, down bool) {
@@ -505,10 +511,10 @@ func (l *oracle) counts() (out [][2]int) {
 
 // set returns a key's replica set on the base ring (S) of the newest placement.
 func (l *oracle) set(k protocol.Key) []string {
-	return l.base.Replicas(ring.KeyToken(ring.HashV1, k.Type, k.Name), l.p.Count(k.Type))
+	return l.base.Replicas(k.Token(), l.p.Count(k.Type))
 }
 
 // setNext returns a key's replica set S' on the next ring of the newest placement.
 func (l *oracle) setNext(k protocol.Key) []string {
-	return l.next.Replicas(ring.KeyToken(ring.HashV1, k.Type, k.Name), membership.CountOf(l.p.NextReplicas(), k.Type))
+	return l.next.Replicas(k.Token(), membership.CountOf(l.p.NextReplicas(), k.Type))
 }

@@ -41,6 +41,7 @@ func (h *host) ingest(e *core.Ingest) {
 	h.s.reach("ingestion")
 	h.later(h.spoolDelay(), func() {
 		st := h.storage
+		h.countResumedToken(&st.spooled[e.Shard][0])
 		if err := st.Ingest(context.Background(), []int{e.Shard}); err != nil {
 			panic(err)
 		}

@@ -26,12 +26,14 @@ type compareSent struct {
 	digests []protocol.Digest
 	keys    []protocol.Key
 	sets    [][]string
+	stamps  []protocol.Stamp // of the orphans; the others may have changed since they were summed
 }
 
 // compares checks a message about sums at the moment when a core emits it. An equal sum
 // acknowledges copies. So it must come from a member that has filled them, and whose replica sets
 // are those that the asking member relies on.
 func (c *checks) compares(h *host, m protocol.Message) {
+	c.dividesTokens(h, m)
 	x := h.cores[m.Shard]
 	switch b := m.Body.(type) {
 	case *protocol.Compare:
@@ -45,7 +47,12 @@ func (c *checks) compares(h *host, m protocol.Message) {
 			hasCounts := membership.CountOf(p.Replicas, r.Key.Type) == b.Replicas && membership.CountOf(next, r.Key.Type) == b.NextReplicas
 			if hasCounts && digestOf(b.Digests, r.Key) >= 0 {
 				sent.keys = append(sent.keys, r.Key)
-				sent.sets = append(sent.sets, x.Explain(r.Key).Base)
+				e := x.Explain(r.Key)
+				if e.Stays {
+					r.Meta.Stamp = protocol.Stamp{}
+				}
+				sent.sets = append(sent.sets, e.Base)
+				sent.stamps = append(sent.stamps, r.Meta.Stamp)
 			}
 		}
 		c.comparisons[requestID{m.From, m.To, b.Seq}] = sent
@@ -58,6 +65,8 @@ func (c *checks) compares(h *host, m protocol.Message) {
 			c.s.reach("equal-sum")
 			if e := x.Explain(k); !e.Filled {
 				c.s.fail("%s acknowledges %s by its sum, and has not filled it", h.id, k)
+			} else if e.Copy.Stamp.Less(sent.stamps[i]) {
+				c.s.fail("%s acknowledges %s of %s by its sum, and has %s", h.id, sent.stamps[i], k, e.Copy.Stamp)
 			} else if !slices.Equal(e.Base, sent.sets[i]) {
 				c.s.fail("%s acknowledges %s by its sum to %s, which has the replicas %v in place of %v",
 					h.id, k, m.To, sent.sets[i], e.Base)
@@ -72,8 +81,8 @@ func (c *checks) compares(h *host, m protocol.Message) {
 
 // digestOf returns the index of the digest whose range has a key, or -1.
 func digestOf(digests []protocol.Digest, k protocol.Key) int {
-	t := k.Token()
-	return slices.IndexFunc(digests, func(d protocol.Digest) bool { return d.First <= t && t <= d.Last })
+	at := protocol.Position{At: uint64(k.Token()), Key: k}
+	return slices.IndexFunc(digests, func(d protocol.Digest) bool { return d.Contains(at) })
 }
 
 // isDrained reports whether a leaving member is off the ring, and one of its shards has nothing left
