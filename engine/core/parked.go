@@ -55,6 +55,16 @@ func (p *parked) add(m protocol.Message) {
 	}
 }
 
+// addIfRestarted buffers a Probe or a Release while the placement still lists an earlier start of this
+// member. Its sender may know of this start already, and no other member can answer in its place.
+func (p *parked) addIfRestarted(m *protocol.Message) {
+	isRestarted := p.cluster.placement != nil && !p.cluster.registered() &&
+		p.cluster.placement.self.Incarnation == p.env.cfg.Incarnation
+	if kind := m.Body.Kind(); isRestarted && (kind == protocol.KindProbe || kind == protocol.KindRelease) {
+		p.add(*m)
+	}
+}
+
 // withArrivalTime returns m with the current time as that of its arrival, unless it has one.
 func (p *parked) withArrivalTime(m protocol.Message) protocol.Message {
 	m.ArrivedAt = cmp.Or(m.ArrivedAt, p.env.now, 1)

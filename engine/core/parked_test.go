@@ -39,3 +39,19 @@ func TestParkedInOrder(t *testing.T) {
 		t.Errorf("messages ran as %v, sent as %v", ran, sent)
 	}
 }
+
+func TestRestartedMemberAnswersOnceItIsRegistered(t *testing.T) {
+	s := stableSolo(t, "b")
+	s.env.cfg.Start++
+	s.hear("a", &protocol.Probe{Op: 1, Key: s.key})
+	s.hear("a", &protocol.Release{Op: 2, Key: s.key})
+	answers := func() int { return len(take[*protocol.Confirmed](s)) + len(take[*protocol.Released](s)) }
+	s.edit(func(*protocol.Placement) {})
+	if got := answers(); got != 0 {
+		t.Errorf("got %d answers before its start is listed, want none", got)
+	}
+	s.editMembers("b", func(m *protocol.MemberInfo) { m.Start = s.env.cfg.Start })
+	if got := answers(); got != 2 {
+		t.Errorf("got %d answers once its start is listed, want 2", got)
+	}
+}

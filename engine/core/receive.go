@@ -30,6 +30,7 @@ func (c *Core) receive(m *protocol.Message) {
 	if !c.cluster.registered() || !c.cluster.placement.lists(m.From, m.FromInc) {
 		// Only the listed incarnation and start count in a quorum. What another one has promised
 		// or stored may be lost.
+		c.parked.addIfRestarted(m)
 		return
 	}
 	// A request whose copy is not in memory comes here again when that is loaded. One that needs
