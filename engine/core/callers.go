@@ -19,6 +19,8 @@ type callers struct {
 	// order lists the calls in order of arrival, so that they can be reviewed incrementally. Tens
 	// of thousands may be pending when a member is lost.
 	order linkedList[Call]
+
+	redirected []*Call // see router.followRedirects
 }
 
 func newCallers(e *env, view *cluster) *callers {
@@ -28,6 +30,9 @@ func newCallers(e *env, view *cluster) *callers {
 const (
 	retryFirst    = 2 * ms
 	maxRetryDelay = 50 * ms
+	// maxPromptRetries is how often a call goes again without a pause to a member that denies owning its key.
+	// A new revision reaches all members within about two round trips.
+	maxPromptRetries = 2
 	// answerMargin is how long before the caller's deadline the owner gives up on a queued
 	// message, so that the error with the reason still reaches the caller in time.
 	answerMargin = 50 * ms
@@ -123,6 +128,12 @@ func (c *callers) finish(p *Call, r protocol.Result) {
 		// for the key again.
 		if r.Owner != "" && r.Owner != p.sentTo {
 			c.cluster.wantNewer(r.Version)
+		}
+		// The redirect often follows the placement that explains it, so no review will route the call. Or it
+		// comes a moment before the other member has that placement. Neither repeats without a pause.
+		mayCatchUp := p.sentTo != c.env.cfg.Self && r.Version <= c.cluster.placement.Version
+		if p.gen != c.cluster.gen || mayCatchUp && p.attempts < maxPromptRetries {
+			c.redirected = append(c.redirected, p)
 		}
 		c.retryLater(p, fmt.Sprintf("%s redirected to %q: %s", p.sentTo, r.Owner, r.Text))
 		return

@@ -161,6 +161,7 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 	if tick, ok := in.(*Tick); ok {
 		c.tick(tick)
 	}
+	c.router.followRedirects()
 	c.shrinkCache(evictionsPerStep)
 	c.receiveOwn()
 	out = c.env.out

@@ -140,9 +140,16 @@ func (r *router) answered(b *protocol.Answer) {
 		return
 	}
 	r.callers.finish(p, b.Result)
-	if p.waiting {
-		// A redirect often arrives after the placement that explains it, so no review will follow.
-		r.reviewCall(p)
+}
+
+// followRedirects routes the calls again that have been redirected in this Step, and need no pause.
+func (r *router) followRedirects() {
+	calls := r.callers.redirected
+	r.callers.redirected = nil
+	for _, p := range calls {
+		if p.waiting && r.callers.calls[p.ID] == p { // a review may have routed it, or it has expired
+			r.route(p)
+		}
 	}
 }
 
