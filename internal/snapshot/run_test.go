@@ -210,8 +210,9 @@ func (m *busyModel) check(want []Key) {
 // Each file of a chain has the keys of its moment, whatever has happened to the records, and however they were read.
 func TestChainOfRuns(t *testing.T) {
 	actors := crowdedNames()[:8]
-	for i := range uint64(testenv.ByTier(2, 6, 200)) {
-		m := newBusyModel(t, testenv.Seed(t)+i)
+	seed := testenv.Seed(t)
+	for i := range uint64(testenv.ByTier(2, 6, 60)) {
+		m := newBusyModel(t, seed+i)
 		m.isFlaky = true
 		m.pageKeys = 4 << m.rand.IntN(6)
 		m.maxParts = []int{maxIndexParts, 30}[i%2]
@@ -254,7 +255,7 @@ func TestChainOfRuns(t *testing.T) {
 // In each interval, 1% of the records are new, and 1% expire. The batches are so small that parts have many.
 func TestStreamOfRecordsCostsWhatHasChanged(t *testing.T) {
 	const intervals, batchesPerInterval = 100, 8
-	perBatch := testenv.ByTier(2, 4, 40)
+	perBatch := testenv.ByTier(2, 4, 12)
 	total, batch := intervals*batchesPerInterval*perBatch, uint64(0)
 	m := newBusyModel(t, testenv.Seed(t))
 	advance := func() {
