@@ -27,10 +27,10 @@ func (m scriptedRuns) To(id string) peer.Destination {
 		answer.Gained = true
 		var at protocol.Position
 		for i, c := range strings.TrimSuffix(script, "r") {
-			switch {
-			case c == 'x':
+			switch c {
+			case 'x':
 				return answer, errors.New("it is silent")
-			case c == '|':
+			case '|':
 				answer.Last = at
 				return answer, nil
 			}
