@@ -5,7 +5,7 @@ export const short = x => new Intl.NumberFormat("en", { notation: "compact", max
 export const bytes = x => short(x).replace("B", "G") + "B"; // short writes a billion as B
 export const percent = x => x && x < .01 ? "< 1 %" : Math.round(100 * x) + " %";
 export const count = (n, one, many) => `${n.toLocaleString("en")} ${n === 1 ? one : many}`;
-export const sum = (list, valueOf) => list.reduce((total, x) => total + valueOf(x), 0);
+export const sum = (list, measure) => list.reduce((total, x) => total + measure(x), 0);
 export const truncate = (text, n = 200) => text.length > n ? text.slice(0, n) + "…" : text;
 
 // few shortens a list of texts to n, and says how many it has left out.
