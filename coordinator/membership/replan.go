@@ -21,7 +21,7 @@ func (p *draft) mayNeedReplan() bool {
 		return false
 	}
 	hasNewCounts := len(p.Replicas) != len(p.old.Replicas) || p.Single != p.old.Single
-	return p.lostMember() || p.memberCameBack() || hasNewCounts
+	return p.lostMember() || p.memberCameBack() || p.heirCameBack() || hasNewCounts
 }
 
 // lostMember reports whether any member has gone down, lost its data or filled its disk since the
@@ -44,6 +44,22 @@ func (p *draft) memberCameBack() bool {
 		slices.ContainsFunc(p.Base, func(m ring.Member) bool { return p.old.isDown(m.ID) && !p.isDown(m.ID) })
 }
 
+// heirCameBack reports whether the copy stage removes a dead member without a swap, and its heir has
+// just answered again. A restart does not count: an heir that crashes again and again would keep
+// the dead member's keys from ever getting their replicas back.
+func (p *draft) heirCameBack() bool {
+	return p.Stage == StageCopy && slices.ContainsFunc(p.Target, func(heir ring.Member) bool {
+		m, _ := p.Member(heir.ID)
+		o, _ := p.old.Member(heir.ID)
+		isSameProcess := m.Incarnation == o.Incarnation && m.Start == o.Start
+		if !o.Down || m.Down || m.DiskFull || !isSameProcess || In(p.Next, heir.ID) {
+			return false
+		}
+		i := slices.IndexFunc(p.Base, heir.Succeeds)
+		return i >= 0 && p.isDown(p.Base[i].ID) && !In(p.Next, p.Base[i].ID)
+	})
+}
+
 // replan keeps the running change from stalling when members fail or return. It recomputes the
 // remaining steps from the base ring, and starts over with the first of them, in these cases:
 //   - The step would now move different single-replica keys, or take them from a member that is
@@ -51,6 +67,7 @@ func (p *draft) memberCameBack() bool {
 //   - In the switch stage, the step needs an unavailable member, or the joining member has lost
 //     its data.
 //   - In the copy stage, the step needs an unavailable member, and another step now comes first.
+//   - In the copy stage, a dead member can swap after all.
 func (p *draft) replan() {
 	steps := p.chain()
 	old := p.old
@@ -59,7 +76,7 @@ func (p *draft) replan() {
 	affectsSingles := p.Single != old.Single || len(p.Kept) != len(old.Kept) || p.copiesFromDownMember()
 	blocksWrites := p.Stage == StageSwitch && (isStuck || p.joinerLostData())
 	hasOtherStep := p.Stage == StageCopy && isStuck && len(steps) > 0 && !slices.Equal(p.nextRing(steps), p.Next)
-	if !affectsSingles && !blocksWrites && !hasOtherStep {
+	if !affectsSingles && !blocksWrites && !hasOtherStep && !p.heirCameBack() {
 		return
 	}
 	// Pulls and reports name their step by its version, so the new step needs its own.
