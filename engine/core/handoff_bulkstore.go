@@ -105,11 +105,13 @@ func (r *receiver) storeCopies(f *session) {
 	puts := make([]protocol.Put, 0, min(len(buffer.ready), sizes.PullScan))
 	var merged []protocol.SentCopy
 	var last receivedCopy
+	continuesToken := maySpool && sp.endsWith(first.token)
 	for n := 0; len(buffer.ready) > 0; n++ {
 		next := buffer.ready[0]
 		breaksOrder := n > 0 && (next.counts != last.counts || next.compare(last) <= 0)
+		breaksPages := continuesToken && next.token == first.token && next.Key.Actor() != first.Key.Actor() // see spool.isBefore
 		isLong := n >= sizes.PullScan || len(merged) >= sizes.PullEntries
-		if breaksOrder || isLong {
+		if breaksOrder || breaksPages || isLong {
 			break
 		}
 		last = buffer.pop()

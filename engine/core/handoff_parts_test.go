@@ -295,16 +295,22 @@ func joinWithSpools(t *testing.T, have *contents) (spools [][]protocol.Key, inge
 		c.env.cfg.Sizes.PullScan = 20
 	}
 	b := s.cores["b"]
+	var last protocol.Key // in the spool
 	s.on = func(_ string, x Effect) {
 		switch x := x.(type) {
 		case *Spool:
 			var keys []protocol.Key
 			for _, p := range x.Puts {
 				keys = append(keys, p.Key)
+				if last != (protocol.Key{}) && p.Key.Token() == last.Token() && p.Key.Actor() != last.Actor() {
+					t.Fatalf("got a Spool that continues the token of %q with %q", last, p.Key)
+				}
 			}
 			spools = append(spools, keys)
+			last = keys[len(keys)-1]
 		case *Ingest:
 			ingestions++
+			last = protocol.Key{}
 		case *Report:
 			if b.count() != len(have.Copies) || !b.SumsMatchCopies() {
 				t.Fatalf("b reports with %d of %d copies; its sums match: %t", b.count(), len(have.Copies), b.SumsMatchCopies())
@@ -337,6 +343,20 @@ func TestBulkCopyResumesWithinToken(t *testing.T) {
 func TestSpoolContinuesNoTokenOfSeveralActors(t *testing.T) {
 	if spools, ingestions := joinWithSpools(t, copiesWithOneToken(t, 1)); len(spools) < 2 || ingestions != len(spools) {
 		t.Errorf("got %d writes to the spool and %d ingestions, want several and as many", len(spools), ingestions)
+	}
+}
+
+func TestSpoolEndsBeforeAnotherActorOfItsToken(t *testing.T) {
+	actors := copiesWithOneToken(t, 1).Copies
+	have := largeCopies(500, 1)
+	for i := range have.Copies {
+		have.Copies[i].Key = recordOf(actors[0].Key, i)
+		if i%100 == 0 {
+			have.Copies[i].Key = recordOf(actors[1].Key, i)
+		}
+	}
+	if spools, ingestions := joinWithSpools(t, have); len(spools) <= ingestions {
+		t.Errorf("got %d writes to the spool and %d ingestions, want some that continue the token", len(spools), ingestions)
 	}
 }
 
