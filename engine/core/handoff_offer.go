@@ -3,6 +3,7 @@ package core
 import (
 	"iter"
 	"maps"
+	"math"
 	"slices"
 
 	"chainmail/engine/protocol"
@@ -392,9 +393,9 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 	h.acceptOffered(m.From, b)
 	peer := h.cluster.peer(m.From)
 	peer.pushDebt = peerDebt{bytes: b.Debt, at: h.env.now}
-	// While a member makes progress, the other offers that wait for it do not count as stalled. Nor do they
-	// while its rate limit holds them back.
-	progressAt := h.cluster.paidAt(peer.pushDebt)
+	// Rewrites cannot wait for credit, because repeated offers may take all of it. So each answer may cause
+	// those of one message, and the next offer waits for them.
+	rewritableBytes := h.env.limitToRate(math.MaxInt, h.cluster.placement.Rate)
 	for _, a := range b.Answers {
 		s := h.copies.cached(a.Key)
 		if s == nil || s.offer == nil {
@@ -415,17 +416,19 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 			if !slices.Contains(s.offer.acked, m.From) {
 				s.offer.acked = append(s.offer.acked, m.From)
 			}
-			peer.tookCopyAt = progressAt
+			// While a member makes progress, the other offers that wait for it do not count as stalled.
+			peer.tookCopyAt = h.env.now
 			h.completeIfAcked(s)
 		case protocol.CodeNeedFull:
-			peer.tookCopyAt = progressAt
+			peer.tookCopyAt = h.env.now
 			if !h.mayOvertakeCommit(s.offer, m.From) { // otherwise it asks again after the next offer
 				h.queueOffer(m.From, s.offer, withPages)
 			}
 		case protocol.CodeRefused:
 			// The member has promised a higher epoch, so it takes the state only from a newer
 			// write. That sends the state to all replicas, so it counts against the rate limit.
-			if h.cluster.mayPush(m.From) {
+			if rewritableBytes > 0 {
+				rewritableBytes -= s.summary.Bytes
 				peer.pushed.chargeBytes(s.summary.Bytes)
 				h.touchOwner(s)
 			}

@@ -105,6 +105,9 @@ func (h *handover) flushStream(to string) {
 	for stream.len() > 0 && stream.inFlight.hasCapacity(h.cluster) && h.cluster.mayPush(to) {
 		h.sendBatch(stream, to)
 	}
+	if stream.inFlight.isEmpty() && stream.len() > 0 {
+		h.cluster.peer(to).tookCopyAt = h.env.now // only the rate limit holds the offers back, so they have not stalled
+	}
 	// Under a low rate limit, busy keys replace their offers faster than the queue moves. An open offer
 	// may be in both queues.
 	if stream.len() > 4*h.offers {

@@ -17,7 +17,8 @@ import (
 //	offer                       the sender     cluster.mayPush        Offered.Debt
 //	whole state after a delta   the sender     cluster.mayPush        Accepted.Debt
 //
-// What a call waits for is exempt: commits, promises, and pulls of single keys.
+// What a call waits for is exempt: commits, promises, and pulls of single keys. A whole state that a round
+// needs does not wait either, but it counts.
 
 const (
 	// rateBurst is the burst size of the rate limit in bytes, unless a second of the rate is less.

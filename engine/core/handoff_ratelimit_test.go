@@ -151,3 +151,58 @@ func TestReplacedOffersDoNotPileUpBehindTheRateLimit(t *testing.T) {
 		t.Errorf("got %d queued offers of one key, want 1 to 4", got)
 	}
 }
+
+// The replicas have collected tombstones since the orphans of a were written, so they refuse those. The repeated
+// offers alone use up the limit.
+func TestRefusedCopiesAreRewrittenWithinTheRateLimit(t *testing.T) {
+	const rate, stateBytes, seconds = 4 << 10, 1 << 10, 10
+	s := newScene(3, func(id string) *contents { return map[string]*contents{"a": largeCopies(200, stateBytes)}[id] })
+	for _, id := range []string{"b", "c"} {
+		s.cores[id].copies.raiseCollected(protocol.Epoch{Version: 6})
+	}
+	rewrites := 0
+	s.drop = func(m protocol.Message) bool {
+		isTouch := m.Body.Kind() == protocol.KindAsk
+		if isTouch && s.now >= seconds*1000*ms { // after the burst
+			rewrites++
+		}
+		return isTouch
+	}
+	v := s.placement(1, 7, 0, protocol.Stable, "bc", "bc", "", map[string]int{"": 2})
+	v.Rate = rate
+	s.run(2*seconds*1000*ms, map[protocol.Time]*protocol.Placement{0: v})
+	if got, limit := rewrites*stateBytes, rate*seconds; got < limit/4 || got > limit {
+		t.Errorf("got rewrites of %d bytes, want %d to %d", got, limit/4, limit)
+	}
+}
+
+// The sender's own limit holds the pages back, for longer than a silent member is waited for.
+func TestOfferDoesNotStallBehindTheRateLimitOfItsSender(t *testing.T) {
+	const rate = 1 << 10
+	s := stableSolo(t, "a")
+	s.edit(func(v *protocol.Placement) { v.Rate = rate })
+	s.pass(20 * ms)
+	s.source.credit.chargeBytes(rate * 2 * int(stallTimeout/(1000*ms)))
+	meta := metaOfB(5, 1)
+	s.hold(stored(s.key, meta))
+	s.handover.startRepair(s.copies.slot(s.key), []string{"c"})
+	s.pass(20 * ms)
+	answer := protocol.OfferAnswer{Key: s.key, Offer: meta.Stamp, Code: protocol.CodeNeedFull}
+	s.hear("c", &protocol.Offered{Seq: last[*protocol.Offer](s).Seq, Answers: []protocol.OfferAnswer{answer}})
+	s.pass(2*stallTimeout + 1000*ms)
+	if offers := take[*protocol.Offer](s); len(offers) != 1 || !offers[0].Entries[0].Has {
+		t.Errorf("got the offers %+v, want one with the pages", offers)
+	}
+}
+
+func TestWholeStateDoesNotWaitIfTheOtherReplicaIsFull(t *testing.T) {
+	s := ownerSolo(t)
+	s.edit(func(v *protocol.Placement) { v.Rate = 1 << 20 })
+	s.hear("c", &protocol.Offered{Debt: 1 << 20})
+	s.fillDisk("b")
+	op := s.runCall(protocol.Change{Name: "v", Data: []byte("x")})
+	s.answerRound(op, protocol.CodeNeedFull, "c")
+	if got := len(takeTo[*protocol.Accept](s, "c")); got != 1 {
+		t.Errorf("got %d whole states, want 1", got)
+	}
+}

@@ -168,7 +168,7 @@ type peer struct {
 	lossChecks   lossChecks
 	flight       flightWindow
 	answeredOp   uint64        // the highest operation of a round that it has answered without asking for pages
-	tookCopyAt   protocol.Time // when it last acknowledged an offered copy, or asked for its pages
+	tookCopyAt   protocol.Time // when it last acknowledged an offered copy, asked for its pages, or could not be sent any
 	handedOverAt uint64        // the last version at which it has answered CodeHandedOver
 
 	pushed              credit        // for the copies that this member sends it without a pull

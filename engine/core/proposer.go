@@ -210,11 +210,13 @@ func (pr *proposer) mustAsk(a *activation, id string) bool {
 // That is so if the others are too few, or overdue.
 func (pr *proposer) quorumNeedsLearner(a *activation) bool {
 	p := pr.cluster.place(a.slot)
-	mayAck := func(id string) bool {
-		isAwaited := a.answer(id) == nil && slices.Contains(p.base, id)
-		return a.hasAcked(id) || isAwaited && pr.cluster.isReady(id) && !pr.cluster.isFull(id)
-	}
+	mayAck := func(id string) bool { return a.hasAcked(id) || slices.Contains(p.base, id) && pr.expectsAnswer(a, id) }
 	return pr.isOverdue(a) || !pr.cluster.quorum(p, W, mayAck)
+}
+
+// expectsAnswer reports whether a replica has not answered the activation's request yet, and may agree to it.
+func (pr *proposer) expectsAnswer(a *activation, id string) bool {
+	return a.answer(id) == nil && pr.cluster.isReady(id) && !pr.cluster.isFull(id)
 }
 
 // retryUnfilled repeats the request if it needs a replica that has not filled the key. That replica
@@ -352,10 +354,7 @@ func isCatchUp(b *protocol.Accept) bool { return b.Full && b.Prev.IsZero() }
 
 // roundNeeds reports whether the round in flight may not get its quorum without a replica.
 func (pr *proposer) roundNeeds(a *activation, replica string) bool {
-	mayAck := func(id string) bool {
-		isAwaited := id != replica && a.answer(id) == nil && pr.cluster.isReady(id)
-		return a.hasAcked(id) || isAwaited
-	}
+	mayAck := func(id string) bool { return a.hasAcked(id) || id != replica && pr.expectsAnswer(a, id) }
 	return a.round != nil && (a.round.slow || !pr.cluster.quorum(pr.cluster.place(a.slot), W, mayAck))
 }
 
