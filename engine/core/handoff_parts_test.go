@@ -106,7 +106,7 @@ func (c *Core) hasAll(want *contents) bool {
 	return !slices.ContainsFunc(want.Copies, isMissing)
 }
 
-// Run it with -records 1000000 for the figures in docs/operate/size.md.
+// Run it with -records 1000000 for the figures in docs/internals/handoff.md.
 func TestComparisonCostsWhatDiffers(t *testing.T) {
 	records := max(*busyRecords, testenv.ByTier(10_000, 10_000, 200_000))
 	missed := min(records/1000, 300)
