@@ -187,25 +187,36 @@ func TestSourceOfOlderClusterVersionListsDivisibleRange(t *testing.T) {
 	}
 }
 
-// The pieces of a range need the acknowledgements of all replicas, also of one whose sum of the whole was equal.
+// The range differs at b. Its pieces need the acknowledgements of b, and also of c, which has given none for the whole.
 func TestPiecesOfOrphansAwaitEachReplica(t *testing.T) {
 	current, stale := busyCopies(300, 1), busyCopies(300, 0)
-	s := newScene(3, func(id string) *contents { return map[string]*contents{"a": current, "b": stale, "c": current}[id] })
-	s.cores["c"].handover.resumed = false
-	s.drop = func(m protocol.Message) bool {
-		b, ok := m.Body.(*protocol.Compare)
-		return ok && m.To == "b" && len(b.Digests) > 1 // b gets no pieces
-	}
-	v := s.placement(1, 5, 0, protocol.Stable, "bc", "bc", "", map[string]int{"": 2})
-	v.Cluster = upgrade.TokenParts
-	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: v})
-	a := s.cores["a"]
-	if want := len(current.Copies); a.count() != want {
-		t.Fatalf("got %d copies while b is silent, want %d", a.count(), want)
-	}
-	s.drop = func(protocol.Message) bool { return false }
-	if s.pass(10_000 * ms); a.count() > 0 || !s.cores["b"].hasAll(current) {
-		t.Errorf("got %d copies on a in the end, want that b has all of them", a.count())
+	for name, withhold := range map[string]func(protocol.Message) bool{
+		"b gets no pieces": func(m protocol.Message) bool {
+			b, ok := m.Body.(*protocol.Compare)
+			return ok && m.To == "b" && len(b.Digests) > 1
+		},
+		"c is not ready": func(m protocol.Message) bool {
+			if b, ok := m.Body.(*protocol.Compared); ok && m.From == "c" {
+				b.Code = protocol.CodeReceiving
+			}
+			return m.From == "c" && m.Body.Kind() == protocol.KindOffered
+		},
+	} {
+		s := newScene(3, func(id string) *contents { return map[string]*contents{"a": current, "b": stale, "c": current}[id] })
+		s.cores["b"].handover.resumed = false // so that only a can give b the copies
+		s.cores["c"].handover.resumed = false
+		s.drop = withhold
+		v := s.placement(1, 5, 0, protocol.Stable, "bc", "bc", "", map[string]int{"": 2})
+		v.Cluster = upgrade.TokenParts
+		s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: v})
+		a := s.cores["a"]
+		if want := len(current.Copies); a.count() != want {
+			t.Fatalf("%s: got %d copies on a, want %d", name, a.count(), want)
+		}
+		s.drop = func(protocol.Message) bool { return false }
+		if s.pass(10_000 * ms); a.count() > 0 || !s.cores["b"].hasAll(current) {
+			t.Errorf("%s: got %d copies on a in the end, want that b has all of them", name, a.count())
+		}
 	}
 }
 
