@@ -24,15 +24,21 @@ type Setting struct {
 	Sync       time.Duration // how long each sync of a disk takes
 	Gap        time.Duration // mean time between two calls
 	ColdKeys   int           // enough for a receiver to ingest tables
+
+	p99Factor float64 // by which an event may raise p99
 }
 
 // Settings are the ordinary setting, and those that differ from it in one respect.
 var Settings = []Setting{
-	{Name: "small", Replicas: 3, ValueBytes: 1000, Sync: time.Millisecond, Gap: 500 * time.Microsecond, ColdKeys: 6000},
-	{Name: "large", Replicas: 3, ValueBytes: 256 << 10, Sync: time.Millisecond, Gap: 2 * time.Millisecond, ColdKeys: 240},
-	{Name: "single", Replicas: 1, ValueBytes: 1000, Sync: time.Millisecond, Gap: 500 * time.Microsecond, ColdKeys: 12000},
-	{Name: "slow-disk", Replicas: 3, ValueBytes: 1000, Sync: 10 * time.Millisecond, Gap: time.Millisecond, ColdKeys: 6000},
+	{Name: "small", Replicas: 3, ValueBytes: 1000, Sync: ms, Gap: ms / 2, ColdKeys: 6000, p99Factor: 1.5},
+	// An event has so few calls that p99 is about the eighth longest.
+	{Name: "large", Replicas: 3, ValueBytes: 256 << 10, Sync: ms, Gap: 2 * ms, ColdKeys: 240, p99Factor: 2},
+	// No other replica answers while a member ingests tables, and about 1% of the calls meet that.
+	{Name: "single", Replicas: 1, ValueBytes: 1000, Sync: ms, Gap: ms / 2, ColdKeys: 12000, p99Factor: 2},
+	{Name: "slow-disk", Replicas: 3, ValueBytes: 1000, Sync: 10 * ms, Gap: ms, ColdKeys: 6000, p99Factor: 1.5},
 }
+
+const ms = time.Millisecond
 
 // IsOutage reports whether an event stops the only replica of some keys.
 func (s Setting) IsOutage(e Event) bool { return s.Replicas == 1 && e.Away > 0 }
@@ -54,12 +60,12 @@ var Events = []Event{
 	{Name: "swap", Members: 5, change: replace},
 	{Name: "grow", Members: 3, change: func(c *chainmailtest.Cluster, _ int) { c.Add(3) }},
 	{Name: "shrink", Members: 6, change: func(c *chainmailtest.Cluster, _ int) { c.Remove(3, 4, 5) }},
-	{Name: "restart", Members: 3, Away: 200 * time.Millisecond},
-	{Name: "restart-late", Members: 3, Away: 1500 * time.Millisecond}, // it is marked down meanwhile
+	{Name: "restart", Members: 3, Away: 200 * ms},
+	{Name: "restart-late", Members: 3, Away: 1500 * ms}, // it is marked down meanwhile
 	restartLeader,
 }
 
-var restartLeader = Event{Name: "restart-leader", Members: 3, Away: 200 * time.Millisecond, isOfLeader: true}
+var restartLeader = Event{Name: "restart-leader", Members: 3, Away: 200 * ms, isOfLeader: true}
 
 func replace(c *chainmailtest.Cluster, subject int) { c.Change(1, subject) }
 
@@ -95,18 +101,15 @@ type Result struct {
 }
 
 // maxCall is three times as long as the longest call without an event, if a sync takes a millisecond.
-const maxCall = 15 * time.Millisecond
+const maxCall = 15 * ms
 
 func newResult(s Setting, e Event, before, during Summary) Result {
-	r := Result{Before: before, During: during, MaxP99: before.P99 * 3 / 2, MaxLongest: maxCall}
+	r := Result{Before: before, During: during, MaxP99: time.Duration(float64(before.P99) * s.p99Factor), MaxLongest: maxCall}
 	switch {
 	case s.IsOutage(e):
 		// The keys of the stopped member wait until it has started again, and they are more than 1%.
 		r.MaxLongest = e.Away + 10*before.Longest
 		r.MaxP99 = r.MaxLongest
-	case s.Replicas == 1:
-		// No other replica answers while a member ingests tables, and about 1% of the calls meet that.
-		r.MaxP99 = 2 * before.P99
 	case before.Longest > maxCall:
 		r.MaxLongest = 3 * before.Longest
 	}
@@ -119,14 +122,14 @@ func Measure(t chainmailtest.TB, s Setting, e Event, seed uint64) Result {
 	c := newCluster(t, s, e.Members)
 	subject, caller := e.roles(c)
 	random := rand.New(rand.NewPCG(seed, 1))
-	offset := time.Duration(random.Int64N(int64(200 * time.Millisecond))) // relative to ticks and heartbeats
+	offset := time.Duration(random.Int64N(int64(200 * ms))) // relative to ticks and heartbeats
 	stop := startCalls(c, s, caller, random)
-	time.Sleep(500*time.Millisecond + offset) // until the hot keys are active
+	time.Sleep(500*ms + offset) // until the hot keys are active
 	began := time.Now()
 	time.Sleep(time.Second)
 	eventBegan := time.Now()
 	e.run(c, subject)
-	time.Sleep(100 * time.Millisecond)
+	time.Sleep(100 * ms)
 	calls := stop()
 	return newResult(s, e, summarize(calls, began, eventBegan), summarize(calls, eventBegan, time.Now()))
 }
