@@ -8,6 +8,7 @@
 //	go run . outside            callers outside a member: Go, HTTP and the command, in about 3 minutes
 //	go run . log                appends and followers, also beside NATS, in about 10 minutes
 //	go run . change             changes of members under calls, in about half an hour
+//	go run . waits              calls during changes and restarts in virtual time, in about 5 minutes
 //	go run . --versus main move                  those rows beside the same ones of another commit
 //	go run . --versus main --workload durable    two clusters that take short turns, for small differences
 //	go run . --write            the rows of docs/internals/benchmarks.md, which it renews

@@ -19,7 +19,7 @@ var page = filepath.Join("..", "docs", "internals", "benchmarks.md")
 // published selects the rows of the page, as arguments of the command would.
 var published = []string{
 	"write", "durable", "messages", "workflow", "expiry/p99", "overload/put", "move/replace/rate", "change/baseline/shrink",
-	"log", "transfer", "move/snapshot/unchanged", "durable-outside", "outside",
+	"log", "transfer", "move/snapshot/unchanged", "durable-outside", "outside", "waits",
 }
 
 // pageRows returns the rows that --write measures. It omits those that only compare with a target.

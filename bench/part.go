@@ -41,6 +41,9 @@ var parts = map[string]func(a arguments) (values, error){
 	"rebalance": func(a arguments) (values, error) {
 		return inVirtualTime(func(t *testing.T) values { return measureRebalance(t, a.text(0) == "add") })
 	},
+	"waits": func(a arguments) (values, error) {
+		return asTest(func(t *testing.T) values { return measureWaits(t, a.text(0)) })
+	},
 	"messages":   func(a arguments) (values, error) { return partMessages(a.number(0), a.text(1)) },
 	"restate":    func(a arguments) (values, error) { return partPeer("restate", a.number(0), a.text(1), a.text(2)) },
 	"dbos":       func(a arguments) (values, error) { return partPeer("dbos", a.number(0), a.text(1), "") },

@@ -25,15 +25,21 @@ const (
 	keysPerMember  = 500
 )
 
-// inVirtualTime runs a measurement in a synctest bubble, which only a test can create. It prints the values
-// and ends the process.
+// inVirtualTime is like asTest, and runs the measurement in a synctest bubble.
 func inVirtualTime(measure func(*testing.T) values) (values, error) {
+	return asTest(func(t *testing.T) (v values) {
+		synctest.Test(t, func(t *testing.T) { v = measure(t) })
+		return v
+	})
+}
+
+// asTest runs a measurement as a test, because only that can create a synctest bubble. It prints the values
+// and ends the process.
+func asTest(measure func(*testing.T) values) (values, error) {
 	out := json.NewEncoder(os.Stdout)
 	os.Stdout = os.Stderr // for the messages of package testing
 	testing.Main(func(string, string) (bool, error) { return true, nil }, []testing.InternalTest{{Name: "scale", F: func(t *testing.T) {
-		var v values
-		synctest.Test(t, func(t *testing.T) { v = measure(t) })
-		if err := out.Encode(v); err != nil {
+		if err := out.Encode(measure(t)); err != nil {
 			t.Fatal(err)
 		}
 	}}}, nil, nil)
