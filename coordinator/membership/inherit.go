@@ -49,7 +49,8 @@ func (p *Placement) assignTokens(target []ring.Member, c ChangeCommand) {
 		})
 	}
 	// An heir of the change that c replaces keeps its leaver, because it may have most of its copies.
-	pair(ring.Member.Succeeds)
+	// A member that returns is no such heir, although the leaver may have its former tokens.
+	pair(func(m, old ring.Member) bool { return In(p.Target, m.ID) && m.Succeeds(old) })
 	if len(c.Add) == len(c.Remove) { // as from --replace OLD=NEW
 		pair(func(m, old ring.Member) bool { return slices.Index(c.Add, m.ID) == slices.Index(c.Remove, old.ID) })
 	}
