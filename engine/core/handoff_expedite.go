@@ -66,7 +66,7 @@ func (h *handover) moveToFront(o *offer) {
 	}
 	o.isExpedited = true
 	h.expedited++
-	for id := range o.queued {
-		h.streams[id].push(o)
+	for id, detail := range o.queued {
+		h.streams[id].push(o, detail)
 	}
 }

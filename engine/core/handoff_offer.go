@@ -392,7 +392,9 @@ func (h *handover) abandon(s *slot) {
 func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 	h.acceptOffered(m.From, b)
 	peer := h.cluster.peer(m.From)
-	peer.pushDebt = peerDebt{bytes: b.Debt, at: h.env.now}
+	if b.Debt > 0 {
+		peer.pushDebt = peerDebt{bytes: b.Debt, at: h.env.now}
+	}
 	// Rewrites cannot wait for credit, because repeated offers may take all of it. So each answer may cause
 	// those of one message, and the next offer waits for them.
 	rewritableBytes := h.env.limitToRate(math.MaxInt, h.cluster.placement.Rate)
@@ -422,6 +424,7 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 		case protocol.CodeNeedFull:
 			peer.tookCopyAt = h.env.now
 			if !h.mayOvertakeCommit(s.offer, m.From) { // otherwise it asks again after the next offer
+				peer.pushed.chargeBytes(s.offer.bytes)
 				h.queueOffer(m.From, s.offer, withPages)
 			}
 		case protocol.CodeRefused:

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"math"
 	"slices"
 
 	"chainmail/engine/protocol"
@@ -10,8 +11,9 @@ import (
 // Without the backpressure of its pipeline, resends would fill the transfer queue of a busy member and
 // delay its pulls.
 type offerStream struct {
-	// The queues may contain closed offers, and offers that were sent from the other queue.
-	expedited, pending queue[*offer]
+	// queues has the expedited offers, then those whose pages were asked for, then the others. They may contain
+	// closed offers, and offers that were sent from another queue.
+	queues [3]queue[*offer]
 
 	inFlight pipeline[offerBatch]
 	window   sendWindow // of one Offer
@@ -19,8 +21,9 @@ type offerStream struct {
 
 // offerBatch is the content of one Offer.
 type offerBatch struct {
-	offers []*offer
-	bytes  int
+	offers    []*offer
+	bytes     int
+	announced int // bytes of the pages that the member may ask for; 0 without a rate limit
 }
 
 // release lets the offers of the batch be queued for a member again, once its Offer is answered or lost.
@@ -30,26 +33,32 @@ func (b offerBatch) release(to string) {
 	}
 }
 
-func (s *offerStream) len() int { return s.expedited.len() + s.pending.len() }
+func (s *offerStream) len() int { return s.queues[0].len() + s.queues[1].len() + s.queues[2].len() }
 
-func (s *offerStream) push(o *offer) {
-	if o.isExpedited {
-		s.expedited.push(o)
-	} else {
-		s.pending.push(o)
+func (s *offerStream) push(o *offer, detail copyDetail) {
+	switch {
+	case o.isExpedited:
+		s.queues[0].push(o)
+	case detail == withPages: // both members have charged them to their rate limits already
+		s.queues[1].push(o)
+	default:
+		s.queues[2].push(o)
 	}
 }
 
+// pop returns the next offer. The stream must not be empty.
 func (s *offerStream) pop() *offer {
-	if s.expedited.len() > 0 {
-		return s.expedited.pop()
+	i := 0
+	for s.queues[i].len() == 0 {
+		i++
 	}
-	return s.pending.pop()
+	return s.queues[i].pop()
 }
 
 // dropClosed removes the offers that were closed while they waited.
 func (s *offerStream) dropClosed() {
-	for _, q := range []*queue[*offer]{&s.expedited, &s.pending} {
+	for i := range s.queues {
+		q := &s.queues[i]
 		for range q.len() {
 			if o := q.pop(); o.slot.offer == o {
 				q.push(o)
@@ -71,7 +80,7 @@ func (h *handover) queueOffer(to string, o *offer, detail copyDetail) {
 		o.queued[to] = detail
 	}
 	if !isQueued {
-		h.streams[to].push(o)
+		h.streams[to].push(o, detail)
 	}
 }
 
@@ -103,13 +112,21 @@ func (h *handover) flushStream(to string) {
 		}
 	}
 	for stream.len() > 0 && stream.inFlight.hasCapacity(h.cluster) && h.cluster.mayPush(to) {
-		h.sendBatch(stream, to)
+		// Only its answers tell how long the pages must wait, and they would then all be sent at once.
+		maxAnnounced := h.env.limitToRate(math.MaxInt, h.cluster.placement.Rate)
+		for _, batch := range stream.inFlight.subjects() {
+			maxAnnounced -= batch.announced
+		}
+		if maxAnnounced < 0 {
+			break
+		}
+		h.sendBatch(stream, to, maxAnnounced)
 	}
 	if stream.inFlight.isEmpty() && stream.len() > 0 {
 		h.cluster.peer(to).tookCopyAt = h.env.now // only the rate limit holds the offers back, so they have not stalled
 	}
 	// Under a low rate limit, busy keys replace their offers faster than the queue moves. An open offer
-	// may be in both queues.
+	// may be in two queues.
 	if stream.len() > 4*h.offers {
 		stream.dropClosed()
 	}
@@ -119,29 +136,47 @@ func (h *handover) flushStream(to string) {
 }
 
 // sendBatch sends a member one Offer with the next copies of its stream, unless all of those are obsolete.
-func (h *handover) sendBatch(stream *offerStream, to string) {
+func (h *handover) sendBatch(stream *offerStream, to string, maxAnnounced int) {
 	sizes := &h.env.cfg.Sizes
-	maxBytes := h.env.limitToRate(min(stream.window.size(), sizes.OfferBytes), h.cluster.placement.Rate)
-	var entries []protocol.SentCopy
+	maxBytes := min(stream.window.size(), sizes.OfferBytes)
+	var b protocol.Offer
 	var batch offerBatch
-	for stream.len() > 0 && len(entries) < sizes.OfferEntries && batch.bytes < maxBytes {
+	for stream.len() > 0 && len(b.Entries) < sizes.OfferEntries && batch.bytes < maxBytes && batch.announced <= maxAnnounced {
 		o := stream.pop()
 		// The offer may have been closed or acknowledged while it was queued.
 		isOpen := o.slot.offer == o
 		detail, isQueued := o.queued[to]
-		if isOpen && isQueued && !slices.Contains(o.acked, to) {
-			e := h.copies.sent(o.slot, detail)
-			entries = append(entries, e)
-			batch.offers = append(batch.offers, o)
-			batch.bytes += e.Size()
-			o.sentTo = append(o.sentTo, to)
-		}
 		delete(o.queued, to)
+		if !isOpen || !isQueued || slices.Contains(o.acked, to) {
+			continue
+		}
+		e := h.copies.sent(o.slot, detail)
+		b.Entries = append(b.Entries, e)
+		batch.offers = append(batch.offers, o)
+		batch.bytes += e.Size()
+		o.sentTo = append(o.sentTo, to)
+		if h.cluster.placement.Rate > 0 {
+			b.Sizes = append(b.Sizes, o.bytes)
+			if detail == withoutPages {
+				batch.announced += o.bytes
+			}
+		}
 	}
-	if len(entries) > 0 {
-		h.cluster.peer(to).pushed.chargeBytes(batch.bytes)
-		h.cluster.send(to, &protocol.Offer{Seq: stream.inFlight.begin(h.cluster, to, batch.bytes, batch), Entries: entries})
+	if len(b.Entries) > 0 {
+		h.cluster.peer(to).pushed.chargeBytes(sizeWithoutPages(b.Entries))
+		b.Seq = stream.inFlight.begin(h.cluster, to, batch.bytes, batch)
+		h.cluster.send(to, &b)
 	}
+}
+
+// sizeWithoutPages returns what the entries of an Offer count against the rate limit. Their pages were charged
+// when they were asked for, so that they wait for their turn before they are sent.
+func sizeWithoutPages(entries []protocol.SentCopy) (bytes int) {
+	for _, e := range entries {
+		e.Pages = nil
+		bytes += e.Size()
+	}
+	return bytes
 }
 
 // acceptOffered closes the Offer that b answers, if that is in flight.

@@ -121,7 +121,8 @@ func (c *cluster) mayPush(to string) bool {
 	return p.pushed.earn(c.placement.Rate) && c.env.now >= c.paidAt(p.pushDebt)
 }
 
-// chargePush counts the bytes that another member has pushed to this one, and returns the debt to report.
+// chargePush counts the bytes that another member has pushed to this one or is asked to push, and returns
+// the debt to report.
 func (r *receiver) chargePush(bytes int) protocol.Debt {
 	if r.cluster.placement.Rate <= 0 {
 		return 0 // the sender would not wait for the throttle, so its copies would starve the pulls

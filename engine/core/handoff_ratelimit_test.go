@@ -53,7 +53,7 @@ func TestRepairKeepsTheRateAndSendsEachStateOnce(t *testing.T) {
 			s.setRate(1, rate)
 			const seconds = 60
 			s.pass(seconds * 1000 * ms)
-			limit := int(rate)*(seconds+2) + 2*missedBytes // each sender may have one copy under way
+			limit := int(rate) * (seconds + 2) // with the burst
 			if got := s.received["c"]; rate > 0 && (got > limit || got < int(rate)*seconds*9/10-missedBytes) {
 				t.Errorf("rate %d, older %t: got %d bytes in %d s", rate, hasOlder, got, seconds)
 			}

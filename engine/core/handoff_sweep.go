@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -368,9 +369,11 @@ func (w *sweep) sweepCopy(e *protocol.Entry, p *location, r *comparedRange) {
 // offered handles an Offer of copies that another member hands over or repairs. Like a write, a
 // copy is installed only if it is newer than the local one and its epoch is not below the promise.
 func (w *sweep) offered(m *protocol.Message, b *protocol.Offer) {
-	ans := &protocol.Offered{Seq: b.Seq, Delay: m.Delay, Debt: w.receiver.chargePush(sizeOfCopies(b.Entries))}
+	ans := &protocol.Offered{Seq: b.Seq, Delay: m.Delay}
+	bytes := sizeWithoutPages(b.Entries)
+	isSending := false // the sender has brought pages, or is asked for some
 	w.copies.prefetch(b.Entries)
-	for _, e := range b.Entries {
+	for i, e := range b.Entries {
 		s := w.copies.slot(e.Key)
 		a := protocol.OfferAnswer{Key: e.Key, Offer: e.Meta.Stamp, Code: w.replica.admit(m, s)}
 		// If the local copy is not older, the answer stays CodeOK, and the sender may drop its own.
@@ -393,8 +396,9 @@ func (w *sweep) offered(m *protocol.Message, b *protocol.Offer) {
 				}
 			}
 		}
-		if e.Has || a.Code == protocol.CodeNeedFull {
-			w.asked.noteProgress(m.From, ans.Debt)
+		isSending = isSending || e.Has || a.Code == protocol.CodeNeedFull
+		if a.Code == protocol.CodeNeedFull && i < len(b.Sizes) {
+			bytes += b.Sizes[i]
 		}
 		if a.Code == protocol.CodeOK && e.Meta.Stamp.Less(s.stamp) {
 			w.handover.repairSender(s, m.From)
@@ -402,6 +406,14 @@ func (w *sweep) offered(m *protocol.Message, b *protocol.Offer) {
 		a.Stamp = s.stamp
 		w.copies.unloadLarge(s)
 		ans.Answers = append(ans.Answers, a)
+	}
+	debt := w.receiver.chargePush(bytes)
+	if isSending {
+		w.asked.noteProgress(m.From, debt)
+	}
+	// Further pages may be on their way that have waited for their turn already.
+	if slices.ContainsFunc(b.Entries, func(e protocol.SentCopy) bool { return !e.Has }) {
+		ans.Debt = debt
 	}
 	w.cluster.send(m.From, ans)
 }

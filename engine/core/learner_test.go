@@ -144,11 +144,14 @@ func TestLearnerPullsNoKeyForWholeStateOrOffer(t *testing.T) {
 }
 
 func TestRefillingMemberPullsKeyAtOnce(t *testing.T) {
-	s := stableSolo(t, "b")
-	s.startRefill("b")
-	s.hear("a", &protocol.Prepare{Op: 1, Key: s.key})
-	if got := recipients[*protocol.PullKey](s); got != "ac" {
-		t.Errorf("got pulls from %q, want a and c", got)
+	for rate, want := range map[int64]string{0: "ac", 1 << 20: ""} {
+		s := stableSolo(t, "b")
+		s.edit(func(v *protocol.Placement) { v.Rate = rate })
+		s.startRefill("b")
+		s.hear("a", &protocol.Prepare{Op: 1, Key: s.key})
+		if got := recipients[*protocol.PullKey](s); got != want {
+			t.Errorf("rate limit %d: got pulls from %q, want %q", rate, got, want)
+		}
 	}
 }
 

@@ -34,8 +34,10 @@ func (r *replica) admit(m *protocol.Message, s *slot) protocol.Code {
 		// The copy may lack commits and promises, so it must not count in a quorum yet.
 		// The other replicas are usually a quorum without a learner. If not, the owner repeats its
 		// request. A refilling member stores no commit before it has filled the key, so it pulls at once.
-		// A reserved key is left alone until then, or each call would end a spool.
-		if isRepeat(m.Body) || p.inBase && !r.copies.isReserved(s) {
+		// A reserved key is left alone until then, or each call would end a spool. Such a pull would also
+		// pass the rate limit, although no call waits for it.
+		mayPullAtOnce := p.inBase && !r.copies.isReserved(s) && r.cluster.placement.Rate <= 0
+		if isRepeat(m.Body) || mayPullAtOnce {
 			r.receiver.fillOne(s)
 		}
 		return protocol.CodeReceiving

@@ -310,6 +310,7 @@ type Compared struct {
 type Offer struct {
 	Seq     uint64
 	Entries []SentCopy
+	Sizes   []int // in bytes, of the copy of each entry; only under a rate limit, and from upgrade.RateDebts on
 }
 
 // Offered tells the sender of an Offer, for each copy, whether the replica holds it now. CodeOK

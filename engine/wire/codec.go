@@ -342,6 +342,9 @@ func (c *coder) bulk(b protocol.Body) {
 	case *protocol.Offer:
 		c.u64(&b.Seq)
 		c.entries(&b.Entries)
+		if c.cluster >= upgrade.RateDebts {
+			list(c, &b.Sizes, 1, maxSet, func(n *int) { c.num(n, math.MaxInt32) })
+		}
 	case *protocol.Offered:
 		c.u64(&b.Seq)
 		list(c, &b.Answers, 10, unlimited, func(a *protocol.OfferAnswer) {

@@ -80,7 +80,7 @@ func samples() []protocol.Message {
 		&protocol.LossChecked{Before: 4},
 		&protocol.Fetch{Session: 6, Seq: 2, Keys: []protocol.Key{k}},
 		&protocol.Fetched{Session: 6, Seq: 2, Entries: entries, Rest: []protocol.Key{k}, Debt: 70_000},
-		&protocol.Offer{Seq: 4, Entries: entries},
+		&protocol.Offer{Seq: 4, Entries: entries, Sizes: []int{1, 70_000, 0}},
 		&protocol.Offered{
 			Seq: 4, Delay: 300, Debt: 500, Answers: []protocol.OfferAnswer{{Key: k, Offer: st, Code: protocol.CodeOK, Stamp: old}},
 		},

@@ -96,7 +96,7 @@ func TestRepairKeepsTheRateLimit(t *testing.T) {
 					_, received := c.Traffic(2)
 					return received - before
 				}
-				const slack = 1280 << 10 // the burst, one copy from each shard of each sender, and other traffic
+				const slack = 1280 << 10 // the burst, a whole state from each shard of each owner, and other traffic
 				got := receivedAfter(seconds)
 				if want := int64(seconds*rate + slack); got > want {
 					t.Errorf("got %d KiB in %d s, want at most %d", got>>10, seconds, want>>10)

@@ -96,6 +96,6 @@ const TokenParts = 5
 // of a large bucket. An older binary could not restore it.
 const PartialBuckets = 5
 
-// RateDebts is the cluster version from which answers report how far a member is ahead of the rate limit.
-// An older member could not decode them.
+// RateDebts is the cluster version from which answers report how far a member is ahead of the rate limit,
+// and offers announce their sizes. An older member could not decode them.
 const RateDebts = 5

@@ -34,6 +34,7 @@ func TestUpgrades(t *testing.T) {
 		o := Draw(seed + 1)
 		o.Faults.Upgrades = true
 		o.Faults.Dead = false // a dead member with the older program prevents the upgrade
+		o.Net.LostPurges = 0  // releases before 0.7.0 let a deleted key return then
 		s := mustPass(t, o)
 		starts += s.older
 		if s.log.p.Cluster() == upgrade.Supported().Newest {
