@@ -92,7 +92,7 @@ func (c *checks) put(h *host, p *protocol.Put, by origin, before, after protocol
 		}
 		c.held(k)
 	}
-	if maximum := c.s.o.Cluster.Limits.State; maximum > 0 {
+	if maximum := c.s.o.Cluster.Limits.State; maximum > 0 && protocol.HasLimits(p.Key) {
 		own := slices.DeleteFunc(slices.Clone(after.Pages), func(p protocol.Page) bool { return protocol.IsDedupPage(p.Name) })
 		if n := pageBytes(own); n > maximum {
 			c.s.fail("%s stores %d bytes of %s; at most %d are allowed", h.id, n, p.Key, maximum)
