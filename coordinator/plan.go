@@ -203,7 +203,7 @@ func planVotes(p *membership.Placement, servers []Server, target []ring.Member, 
 }
 
 // planChecks returns membership.Checks, with what else a plan should tell: the other reasons why the
-// change could not begin now, and the methods that joining members lack.
+// change could not begin now, the methods that joining members lack, and why it misses a swap.
 func planChecks(p *membership.Placement, s Status, cmd membership.ChangeCommand, target []ring.Member) []admin.PlanCheck {
 	checks := membership.Checks(p, cmd, target)
 	if checks == nil {
@@ -222,6 +222,9 @@ func planChecks(p *membership.Placement, s Status, cmd membership.ChangeCommand,
 		if x.Method != "" {
 			out = append(out, admin.PlanCheck{Name: "methods", OK: true, Why: x.String()})
 		}
+	}
+	if why := p.WhyNoSwap(target); why != "" {
+		out = append(out, admin.PlanCheck{Name: "swap", OK: true, Why: why})
 	}
 	return out
 }

@@ -69,6 +69,47 @@ func TestPlanChecks(t *testing.T) {
 	}
 }
 
+func TestPlanSaysWhyThereIsNoSwap(t *testing.T) {
+	t.Parallel()
+	const (
+		missed   = "e cannot inherit the tokens of a, so more copies move; a swap needs "
+		fit      = "the same zone and weight"
+		finalize = "cluster version 5 (cluster upgrade finalize)"
+	)
+	replace := membership.ChangeCommand{Add: []string{"e"}, Remove: []string{"a"}}
+	for _, x := range []struct {
+		version, weight, replicas int
+		zone                      string
+		cmd                       membership.ChangeCommand
+		want                      string
+	}{
+		{5, 1, 3, "", replace, ""},
+		{4, 1, 3, "", replace, missed + finalize},
+		{5, 2, 3, "", replace, missed + fit},
+		{5, 1, 3, "z", replace, missed + fit},
+		{4, 2, 3, "", replace, missed + fit + " and " + finalize},
+		{4, 2, 4, "", replace, ""}, // a holds every key, so a swap would save nothing
+		{4, 1, 3, "", membership.ChangeCommand{Add: replace.Add}, ""},
+		{4, 1, 3, "", membership.ChangeCommand{Remove: replace.Remove}, ""},
+	} {
+		p, s := five(t)
+		p.ClusterVersion = x.version
+		p.Replicas = map[string]int{"": x.replicas}
+		p.Members[4].Weight = x.weight
+		p.Members[4].Zone = x.zone
+		target, _, _ := membership.Preview(p, x.cmd)
+		got := ""
+		for _, check := range planChecks(p, s, x.cmd, target) {
+			if check.Name == "swap" && check.OK {
+				got = check.Why
+			}
+		}
+		if got != x.want {
+			t.Errorf("%+v: got the note %q", x, got)
+		}
+	}
+}
+
 func TestCheckReceiver(t *testing.T) {
 	t.Parallel()
 	p, _ := five(t)

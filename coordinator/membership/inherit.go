@@ -3,7 +3,9 @@ package membership
 import (
 	"fmt"
 	"slices"
+	"strings"
 
+	"chainmail/internal/plural"
 	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
@@ -84,6 +86,38 @@ func (p *Placement) swapSavesCopies(old ring.Member) bool {
 		holdsAllForZone := isAloneInZone && zones <= w.base && !p.isDown(old.ID)
 		return len(p.Base) > w.base && !holdsAllForZone
 	})
+}
+
+// WhyNoSwap explains why a change adds and removes members without a swap that would save copies.
+// It returns "" if the change misses none. target must come from Preview.
+func (p *Placement) WhyNoSwap(target []ring.Member) string {
+	var leavers, joiners []string
+	hasFittingPair := false
+	hasOldTokens := func(m ring.Member) bool { return slices.ContainsFunc(p.Base, m.Succeeds) }
+	unpaired := slices.DeleteFunc(slices.Clone(target), hasOldTokens)
+	for _, m := range unpaired {
+		joiners = append(joiners, m.ID)
+	}
+	for _, old := range p.Base {
+		if slices.ContainsFunc(target, old.Succeeds) || !p.swapSavesCopies(old) { // one that stays succeeds itself
+			continue
+		}
+		leavers = append(leavers, old.ID)
+		fits := func(m ring.Member) bool { return m.Zone == old.Zone && m.Weight == old.Weight }
+		hasFittingPair = hasFittingPair || slices.ContainsFunc(unpaired, fits)
+	}
+	if len(leavers) == 0 || len(joiners) == 0 {
+		return ""
+	}
+	var needs []string
+	if !hasFittingPair {
+		needs = append(needs, "the same zone and weight")
+	}
+	if p.Cluster() < upgrade.InheritedTokens {
+		needs = append(needs, fmt.Sprintf("cluster version %d (cluster upgrade finalize)", upgrade.InheritedTokens))
+	}
+	return fmt.Sprintf("%s cannot inherit the tokens of %s, so more copies move; a swap needs %s",
+		plural.List(joiners, ", "), plural.List(leavers, ", "), strings.Join(needs, " and "))
 }
 
 // Inheritances returns the ID of the leaver in each swap among the steps, by the ID of its heir. It
