@@ -371,18 +371,50 @@ func (s Status) missingMembersHint() string {
 	return "cluster change apply --add ID"
 }
 
-// removalCommand returns the command that takes members off the ring. If too few would remain for all
-// replicas, a mere removal would be refused, so it replaces them.
+// removalCommand returns the command that takes members off the ring. It replaces them by standbys if
+// it can, because a removal and a later join move more copies. If too few would remain for all replicas, a
+// mere removal would be refused, so it asks for a new member.
 func (f facts) removalCommand(ids []string) string {
-	command := "cluster change apply --remove " + strings.Join(ids, ",")
+	var removed, pairs, heirs []string
+	for _, id := range ids {
+		if fitting := without(f.standbysFor(id), heirs); len(fitting) > 0 {
+			heirs = append(heirs, fitting[0])
+			pairs = append(pairs, id+"="+fitting[0])
+		} else {
+			removed = append(removed, id)
+		}
+	}
+	command := "cluster change apply"
+	if len(pairs) > 0 {
+		command += " --replace " + strings.Join(pairs, ",")
+	}
+	if len(removed) > 0 {
+		command += " --remove " + strings.Join(removed, ",")
+	}
 	staying := slices.DeleteFunc(slices.Clone(f.placement.Target), func(m ring.Member) bool { return slices.Contains(ids, m.ID) })
-	if len(staying) < min(membership.MaxReplicas(f.placement), len(f.placement.Target)) {
+	if len(staying)+len(heirs) < min(membership.MaxReplicas(f.placement), len(f.placement.Target)) {
 		command += " --add NEW"
 	}
 	if f.Running != nil {
 		command += " --retarget"
 	}
 	return command
+}
+
+// standbysFor returns the standbys that are up, and have the zone and weight of a member. It returns
+// none if an operator has removed that member, or if its replacement may be joining already.
+func (f facts) standbysFor(id string) (ids []string) {
+	old, _ := f.placement.Member(id)
+	if old.Cause == membership.CauseRequested || f.Running != nil && len(f.Running.Add) > 0 {
+		return nil
+	}
+	for _, m := range f.placement.Members {
+		isFree := m.State == membership.Standby && m.Cause == membership.NoCause // with a cause, it rejoins anyway
+		if isFree && !m.Down && m.Zone == old.Zone && m.Weight == old.Weight {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
 }
 
 // storeMissingHint returns what to do about f.StoreMissing.

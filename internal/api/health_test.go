@@ -12,11 +12,11 @@ import (
 	"chainmail/ring"
 )
 
-// healthyFacts describes the members a, b and c on the ring, and the standby d.
+// healthyFacts describes the members a, b and c on the ring, and d, which is not on it.
 func healthyFacts() facts {
 	f := facts{Status: Status{Member: "a", ClusterID: "1", Leader: "a", Members: 4}, placement: &membership.Placement{}}
 	for _, id := range []string{"a", "b", "c", "d"} {
-		f.placement.Members = append(f.placement.Members, admin.Member{ID: id})
+		f.placement.Members = append(f.placement.Members, admin.Member{ID: id, State: membership.Active})
 		f.activity.Members = append(f.activity.Members, admin.MemberStatus{Member: admin.Member{ID: id}, Reachable: true})
 	}
 	f.placement.Base = []ring.Member{{ID: "a"}, {ID: "b"}, {ID: "c"}}
@@ -138,6 +138,14 @@ func TestUnavailableKeysPrecedeRaft(t *testing.T) {
 }
 
 func TestAdviceFitsTheOtherProblems(t *testing.T) {
+	withStandby := func(edit func(*facts)) func(*facts) {
+		return func(f *facts) {
+			withReplicas(f, 3)
+			f.Down = []string{"b"}
+			f.placement.Members[3].State = membership.Standby
+			edit(f)
+		}
+	}
 	for _, c := range []struct {
 		name, want, unwanted string
 		edit                 func(*facts)
@@ -154,6 +162,16 @@ func TestAdviceFitsTheOtherProblems(t *testing.T) {
 			withReplicas(f, 3)
 			f.Down = []string{"b"}
 		}},
+		{"a standby fits", "apply --replace b=d}", "NEW", withStandby(func(*facts) {})},
+		{"one standby fits two", "--replace b=d --remove c --add NEW", "c=d", withStandby(func(f *facts) { f.Down = []string{"b", "c"} })},
+		{"the standby is down", "--remove b", "--replace", withStandby(func(f *facts) { f.placement.Members[3].Down = true })},
+		{"the standby has another zone", "--remove b", "--replace", withStandby(func(f *facts) { f.placement.Members[3].Zone = "z" })},
+		{"the leader removes it", "--replace b=d --retarget", "NEW", withStandby(func(f *facts) {
+			f.Running = &membership.Change{Remove: f.Down}
+		})},
+		{"its replacement is joining", "--remove b", "--replace", withStandby(func(f *facts) {
+			f.Running = &membership.Change{Add: []string{"e"}, Remove: f.Down}
+		})},
 		{"there is no leader", "start b again", "apply --remove", func(f *facts) { f.Down, f.Leader = []string{"b"}, "" }},
 		{"a joiner is down", "apply --remove d --retarget", "NEW", func(f *facts) {
 			withReplicas(f, 3)
