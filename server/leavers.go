@@ -51,5 +51,6 @@ func progressOf(ctx context.Context, cl *api.Client, id string) (admin.ChangePro
 	if len(last.Leavers.Released) > 0 {
 		text += "; " + api.ReleasedText(last.Leavers.Released)
 	}
-	return p, fmt.Errorf("%w; %s", err, text)
+	// Scripts rely on the exit code. The refusal is not wrapped, because its title says that there is no such change.
+	return p, fail(exitFailed, "cluster status, or: cluster change status "+last.ID, "%v; %s", err, text)
 }

@@ -63,7 +63,7 @@ func TestCommandsSayWhenToSwitchOff(t *testing.T) {
 		s.Settle()
 		says("status", release, warning)
 		says("change status "+s.placement().Changes()[0].ID, release, warning)
-		s.expect("change status", exitFailed, "no change is running", release)
+		s.expect("change status", exitFailed, "no change is running", release, "cluster status, or: cluster change status c-")
 		s.expect("change apply --members m0,m1,m2", exitOK, release)
 		says("events", "member m3 has left", "is down")
 	})

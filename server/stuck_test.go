@@ -258,7 +258,7 @@ func TestStuckChange(t *testing.T) {
 			mend:   func(s *scene) { s.Restart(1); s.Kill(2) },
 			leaves: "m2"},
 		{name: "one of two voters is removed", options: chainmailtest.Options{Members: 3, Config: stay("m1")},
-			who: "m1", why: "it was removed, and has not ended yet", help: "its process may be ended",
+			who: "m1", why: "it is no longer needed", help: "its process may be ended",
 			begin:  func(s *scene) { s.Remove(2); s.remove(1); s.ended() },
 			mend:   func(s *scene) { s.Kill(1) }, // it has given up its vote before OnRemoved
 			leaves: "m1"},
@@ -272,7 +272,7 @@ func TestStuckChange(t *testing.T) {
 			mend:   func(s *scene) { s.Kill(3) },
 			leaves: "m3"},
 		{name: "a member does not end", options: chainmailtest.Options{Config: stay("m3")},
-			who: "m3", why: "it was removed, and has not ended yet", help: "its process may be ended",
+			who: "m3", why: "it is no longer needed", help: "its process may be ended",
 			begin:  func(s *scene) { s.remove(3); s.ended() },
 			mend:   func(s *scene) { s.Kill(3) },
 			leaves: "m3"},

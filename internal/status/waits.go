@@ -342,12 +342,9 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 		}
 		return one(help, "it was removed, and has the only copies of keys with one replica")
 	}
-	// Check its vote before its copies, because the last two answers allow ending the process.
+	// Check its vote before its copies, because the last answers allow ending the process.
 	votes, others, down := v.votes(m.ID)
-	help := "its process may be ended"
-	if v.p.Needs(m.ID) {
-		help = "let it finish; only if it hangs, its process may be ended, because a majority of the others has its copies"
-	}
+	const help = "let it finish; only if it hangs, its process may be ended, because a majority of the others has its copies"
 	switch up := others - len(down); {
 	case votes && up <= others/2 && len(down) > 0: // the others have no majority among themselves
 		for _, id := range down {
@@ -359,6 +356,8 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 	case votes && up <= (others+1)/2: // Raft still needs its vote until it has been demoted
 		return one("do not end its process: the leader is about to take its vote",
 			"it was removed, and the log has no majority without its vote yet")
+	case !v.p.Needs(m.ID): // this is shown beside "may be switched off"
+		return one("its process may be ended", "it is no longer needed, and is only listed until it has stopped")
 	case s.Reachable && s.Orphans+s.Activations > 0:
 		return one(help, "it was removed, and still has %s and %s",
 			plural.Of(s.Orphans, "copy", "copies"), plural.Of(s.Activations, "activation", "activations"))
