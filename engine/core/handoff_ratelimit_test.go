@@ -66,6 +66,26 @@ func TestRepairKeepsTheRateAndSendsEachStateOnce(t *testing.T) {
 	}
 }
 
+func TestReturnedMemberComparesAfterItsRepair(t *testing.T) {
+	s := newMissedCopies(true)
+	sentByC := map[protocol.Kind]int{}
+	s.drop = func(m protocol.Message) bool {
+		if m.From == "c" {
+			sentByC[m.Body.Kind()]++
+		}
+		return false
+	}
+	v := s.placement(1, 7, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
+	v.Members[2].Marked = 1
+	for _, id := range s.ids {
+		s.step(id, s.now, &PlacementChanged{Placement: v})
+	}
+	s.pass(2 * repairHeadStart)
+	if compares, offers := sentByC[protocol.KindCompare], sentByC[protocol.KindOffer]; compares == 0 || offers > 0 {
+		t.Errorf("got %d Compares and %d Offers from c, want a comparison that finds no difference", compares, offers)
+	}
+}
+
 func TestOtherReplicaSendsThePagesIfTheAskedOneDoesNot(t *testing.T) {
 	offer := func(s *solo, from string, seq uint64) protocol.Code {
 		s.hear(from, &protocol.Offer{Entries: []protocol.SentCopy{{Key: s.key, Meta: metaOfB(5, seq)}}})

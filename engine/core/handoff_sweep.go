@@ -20,6 +20,8 @@ const (
 	maxSkippedSweeps = 12
 	// shortStage is how long a copy stage may take that has nothing to copy.
 	shortStage = time.Second
+	// repairHeadStart is how long a member that has returned waits before it compares its copies.
+	repairHeadStart = 1000 * ms
 	// largeCopyCost is how many small copies a large one counts as in the budget of a scan.
 	largeCopyCost = 32
 	// minCompareDelay is the first delay before a comparison is repeated for a member that was not
@@ -61,6 +63,7 @@ type sweep struct {
 	// The scan of the copies:
 	comparison       rangeComparison
 	stageBegan       protocol.Time   // see yieldsToStage
+	headStartEnds    protocol.Time   // see yieldsToRepair
 	lastChangeOnRing uint64          // see awaitsEndOfChange
 	retry            retry           // when a comparison that has skipped members is repeated
 	offering         []comparedRange // ranges in which the scan has offered orphans
@@ -78,6 +81,9 @@ func (w *sweep) review(old *placement, needsRepair bool) {
 	v := w.cluster.placement
 	if old == nil || old.StageBegan != v.StageBegan {
 		w.stageBegan = w.env.now
+	}
+	if v.self.Marked != 0 && (old == nil || old.self.Marked != v.self.Marked) {
+		w.headStartEnds = w.env.now + repairHeadStart
 	}
 	if v.base.Has(w.env.cfg.Self) {
 		w.lastChangeOnRing = v.ChangeBegan
@@ -162,8 +168,12 @@ func (w *sweep) tickCopies() {
 
 // compare does the next part of the comparison, and reports whether its results are ready for the scan.
 func (w *sweep) compare() bool {
-	return !w.swept && !w.yieldsToStage() && !w.awaitsEndOfChange() && w.comparison.advance()
+	return !w.swept && !w.yieldsToStage() && !w.yieldsToRepair() && !w.awaitsEndOfChange() && w.comparison.advance()
 }
+
+// yieldsToRepair reports whether this member has just returned, and lets the others repair it first. Its
+// own comparison would find the same differences again, and have nothing to offer for them.
+func (w *sweep) yieldsToRepair() bool { return w.handover.resumed && w.env.now < w.headStartEnds }
 
 // yieldsToStage reports whether handovers and repairs wait for the end of the stage. The next step would
 // discard an unfinished comparison.
