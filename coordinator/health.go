@@ -96,10 +96,10 @@ func (h *health) prune(hasLeft func(id string) bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	maps.DeleteFunc(h.ended, func(_ string, at time.Time) bool { return time.Since(at) > removedTTL })
-	isForgotten := func(id string) bool { return hasLeft(id) && h.ended[id].IsZero() }
-	maps.DeleteFunc(h.stale, func(id string, _ int) bool { return isForgotten(id) })
-	maps.DeleteFunc(h.silent, func(id string, _ time.Time) bool { return isForgotten(id) })
-	maps.DeleteFunc(h.registered, func(id string, _ time.Time) bool { return isForgotten(id) })
+	isObsolete := func(id string) bool { return hasLeft(id) && h.ended[id].IsZero() }
+	maps.DeleteFunc(h.stale, func(id string, _ int) bool { return isObsolete(id) })
+	maps.DeleteFunc(h.silent, func(id string, _ time.Time) bool { return isObsolete(id) })
+	maps.DeleteFunc(h.registered, func(id string, _ time.Time) bool { return isObsolete(id) })
 }
 
 // isStale reports whether a failed heartbeat is stale and must be ignored: it was sent before Raft

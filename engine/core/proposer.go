@@ -136,7 +136,7 @@ func (pr *proposer) sendProbe(a *activation) {
 }
 
 func (pr *proposer) probeOf(a *activation) *protocol.Probe {
-	return &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.wantsPull(a)}
+	return &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.needsPull(a)}
 }
 
 func (pr *proposer) newEpoch() protocol.Epoch {
@@ -194,8 +194,8 @@ func (pr *proposer) startsWithLearner(a *activation) bool {
 	return pr.cluster.placement.Stage == protocol.Switch && !pr.isRepeat(a) && pr.quorumNeedsLearner(a)
 }
 
-// wantsPull reports whether a learner should pull the key when it gets the activation's request.
-func (pr *proposer) wantsPull(a *activation) bool { return pr.isRepeat(a) || pr.startsWithLearner(a) }
+// needsPull reports whether a learner should pull the key when it gets the activation's request.
+func (pr *proposer) needsPull(a *activation) bool { return pr.isRepeat(a) || pr.startsWithLearner(a) }
 
 // mustAsk reports whether the activation's request has to be sent to a replica, for the first time or again.
 // A repeat makes a learner pull the key, so it gets one only if the quorum needs it.
@@ -280,7 +280,7 @@ func (pr *proposer) sendRounds() {
 func (pr *proposer) sendRoundTo(a *activation, id string) {
 	switch {
 	case !a.round.commit:
-		pr.cluster.send(id, &protocol.Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, IsRepeat: pr.wantsPull(a)})
+		pr.cluster.send(id, &protocol.Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, IsRepeat: pr.needsPull(a)})
 	case pr.env.now > a.round.began:
 		// The pages may be on their way, even if new replica sets have given the round another number.
 		pr.inquireCommit(a, id)

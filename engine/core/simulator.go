@@ -57,8 +57,8 @@ func (c *Core) SumsMatchCopies() bool {
 		}
 		for _, parts := range t.parts { // the order does not matter
 			for i := range parts {
-				isForgotten := parts[i].copies > kept.copiesPerPart && !kept.isSplitting()
-				if parts[i].rangeSum != ofParts[&parts[i]] || isForgotten {
+				isLeftUnsplit := parts[i].copies > kept.copiesPerPart && !kept.isSplitting()
+				if parts[i].rangeSum != ofParts[&parts[i]] || isLeftUnsplit {
 					return false
 				}
 			}

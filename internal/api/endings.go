@@ -22,7 +22,7 @@ type Ending struct {
 func endings(p *membership.Placement) iter.Seq[Ending] {
 	return func(yield func(Ending) bool) {
 		changes := p.Changes()
-		away := AwayMembers(p) // they are meant to run again
+		returning := AwayMembers(p) // they are meant to run again
 		var named []string
 		for i, ch := range changes {
 			if ch.Outcome == membership.Retargeted { // its successor has inherited its members
@@ -33,7 +33,7 @@ func endings(p *membership.Placement) iter.Seq[Ending] {
 			}
 			leavers := p.Leavers(ch)
 			leavers.Needed = without(leavers.Needed, named)
-			leavers.Released = without(leavers.Released, slices.Concat(named, away))
+			leavers.Released = without(leavers.Released, slices.Concat(named, returning))
 			named = slices.Concat(named, ch.Add, ch.Remove)
 			isOutdated := i > 0 && len(leavers.Needed)+len(leavers.Released) == 0
 			if ch.Outcome == membership.Running || ch.Key == membership.FirstRingKey || isOutdated {

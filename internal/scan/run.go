@@ -191,7 +191,7 @@ func (r *Scanner) localRun(ctx context.Context, q runQuery) (out runAnswer, _ er
 	out.Last = q.Last
 	out.Digests = make([]protocol.Sum, len(q.Kept))
 	var copies, readBytes, size int
-	add := func(x core.HashedCopy) (hasRoom bool) {
+	add := func(x core.HashedCopy) (hasCapacity bool) {
 		const isBackup = true
 		record := snapshot.Key{Type: x.Key.Type, Key: x.Key.Name, Pages: packPages(x.Pages, isBackup).unpack()}
 		switch i, isKept := snapshot.FindSpan(q.Kept, record); {

@@ -20,17 +20,17 @@ type runDiff struct {
 	out     *Writer
 	buckets *bucketDiff
 
-	base []savedRun // those that no page has covered yet
-	room int        // left of maxIndexParts
+	base      []savedRun // those that no page has covered yet
+	freeParts int        // left of maxIndexParts
 }
 
 func (s *Saver) newRunDiff(src Source, running uint64, out *Writer) *runDiff {
-	d := &runDiff{src: src, running: running, out: out, buckets: out.diff.(*bucketDiff), room: s.maxParts}
+	d := &runDiff{src: src, running: running, out: out, buckets: out.diff.(*bucketDiff), freeParts: s.maxParts}
 	if s.base != nil {
 		d.base = s.base.runs
 	}
 	for _, run := range d.base {
-		d.room -= run.size()
+		d.freeParts -= run.size()
 	}
 	return d
 }
@@ -90,12 +90,12 @@ func expireWith(fingerprints []Fingerprint, b Bucket, parts []part) {
 
 // update notes the new entry of a run, unless the base has the same.
 func (d *runDiff) update(old, run savedRun) {
-	if run.size() > old.size()+d.room {
+	if run.size() > old.size()+d.freeParts {
 		// The records of the dropped parts belong to the bucket, which this file has whole.
 		run.parts = slices.DeleteFunc(run.parts, func(p part) bool { return p.file == d.out.file })
 		run.Fingerprint = [16]byte{}
 	}
-	d.room -= run.size() - old.size()
+	d.freeParts -= run.size() - old.size()
 	if !slices.Equal(run.parts, old.parts) || len(run.parts) > 0 && run.Fingerprint != old.Fingerprint {
 		d.buckets.runs = append(d.buckets.runs, run)
 	}
