@@ -20,12 +20,13 @@ type history struct {
 	key   protocol.Key
 	grows bool // the key is an append-only list
 
-	newest  protocol.Stamp // newest acknowledged stamp, which must never be lost
-	purged  protocol.Stamp // newest garbage-collected delete; older writes may be gone too
-	epoch   protocol.Epoch // highest epoch that has run a message; no lower one may run any more
-	count   int            // of answers
-	unknown int            // writes with an unknown outcome
-	open    []*op          // writes without an answer yet
+	newest   protocol.Stamp // newest acknowledged stamp, which must never be lost
+	purged   protocol.Stamp // newest garbage-collected delete; older writes may be gone too
+	purgedAt uint64         // the placement version at which that was
+	epoch    protocol.Epoch // highest epoch that has run a message; no lower one may run any more
+	count    int            // of answers
+	unknown  int            // writes with an unknown outcome
+	open     []*op          // writes without an answer yet
 
 	lastSeen string // the state in the latest answer
 

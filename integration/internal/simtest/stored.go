@@ -75,7 +75,7 @@ func (c *checks) put(h *host, p *protocol.Put, by origin, before, after protocol
 	if outside && before.Meta.Stamp.IsZero() && hasState(after.Pages) {
 		c.s.reach("early-copy")
 	}
-	c.keepsKeyDeleted(h, after)
+	c.keepsKeyDeleted(h, by, after)
 	lower := after.Meta.Stamp.Less(before.Meta.Stamp)
 	switch {
 	case p.After.Exists && after.Meta.Promised.Less(before.Meta.Promised):
@@ -89,6 +89,7 @@ func (c *checks) put(h *host, p *protocol.Put, by origin, before, after protocol
 		if s := before.Meta.Stamp; purged && slices.Contains(c.s.log.set(p.Key), h.id) {
 			// The delete was committed, even if no caller knows.
 			k.newest, k.purged = higher(k.newest, s), higher(k.purged, s)
+			k.purgedAt = max(k.purgedAt, by.placement.Version)
 		}
 		c.held(k)
 	}
@@ -158,11 +159,14 @@ func (c *checks) collected(h *host, by origin, tombstone protocol.StoredCopy) {
 
 // keepsKeyDeleted checks a copy that is only a promise. It overrides the promise of the collected keys, so it must
 // refuse the epoch of a collected tombstone itself. Otherwise the state from before the delete could return.
-func (c *checks) keepsKeyDeleted(h *host, r protocol.StoredCopy) {
+func (c *checks) keepsKeyDeleted(h *host, by origin, r protocol.StoredCopy) {
 	k := c.keys[r.Key]
 	isOnlyPromise := r.Meta.Stamp.IsZero() && !r.Meta.Promised.IsZero()
 	if c.s.o.Faults.Loss || k == nil || !isOnlyPromise || k.purged.IsZero() {
 		return
+	}
+	if by.placement.Version < k.purgedAt {
+		return // it has left the replica set without knowing, and discards the copy before it counts again
 	}
 	if !k.purged.Epoch.Less(r.Meta.Promised) {
 		c.s.fail("%s stores only the promise %s of %s, whose tombstone %s was collected", h.id, r.Meta.Promised, r.Key, k.purged)
