@@ -36,7 +36,7 @@ func (a *askedPages) isAwaited(id string) bool {
 	return a.cluster.isReady(id) && a.env.now < a.cluster.peer(id).pagesDueAt
 }
 
-// noteProgress gives a member more time for its pages, after it has sent some or was asked for more. It
+// noteProgress extends the deadline for a member's pages, after it has sent some or was asked for more. It
 // first has to wait for the debt of this one.
 func (a *askedPages) noteProgress(id string, debt protocol.Debt) {
 	a.cluster.peer(id).pagesDueAt = a.cluster.paidAt(peerDebt{bytes: debt, at: a.env.now}) + stallTimeout

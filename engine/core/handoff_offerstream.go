@@ -11,13 +11,20 @@ import (
 // Without the backpressure of its pipeline, resends would fill the transfer queue of a busy member and
 // delay its pulls.
 type offerStream struct {
-	// queues has the expedited offers, then those whose pages were asked for, then the others. They may contain
-	// closed offers, and offers that were sent from another queue.
-	queues [3]queue[*offer]
+	// queues may contain closed offers, and offers that were sent from another queue.
+	queues [offerPriorities]queue[*offer]
 
 	inFlight pipeline[offerBatch]
 	window   sendWindow // of one Offer
 }
+
+// The indexes of offerStream.queues. A lower one is served first.
+const (
+	expeditedOffers = iota
+	askedOffers     // the member has asked for their pages
+	otherOffers
+	offerPriorities
+)
 
 // offerBatch is the content of one Offer.
 type offerBatch struct {
@@ -33,16 +40,18 @@ func (b offerBatch) release(to string) {
 	}
 }
 
-func (s *offerStream) len() int { return s.queues[0].len() + s.queues[1].len() + s.queues[2].len() }
+func (s *offerStream) len() int {
+	return s.queues[expeditedOffers].len() + s.queues[askedOffers].len() + s.queues[otherOffers].len()
+}
 
 func (s *offerStream) push(o *offer, detail copyDetail) {
 	switch {
 	case o.isExpedited:
-		s.queues[0].push(o)
+		s.queues[expeditedOffers].push(o)
 	case detail == withPages: // both members have charged them to their rate limits already
-		s.queues[1].push(o)
+		s.queues[askedOffers].push(o)
 	default:
-		s.queues[2].push(o)
+		s.queues[otherOffers].push(o)
 	}
 }
 

@@ -343,15 +343,6 @@ func (o *Options) losePurges(r optionRand) {
 	o.Faults = Faults{Crashes: r.some(0.3, 2*time.Second, 6*time.Second)}
 }
 
-// addSwaps gives a run many swaps, and members to spare for them. Any other run may have a few
-// among its random changes.
-func (o *Options) addSwaps(r optionRand) {
-	o.Faults.Swaps = 0.5 + 0.5*r.Float64()
-	o.Faults.Changes = r.dur(100*time.Millisecond, 500*time.Millisecond)
-	o.Cluster.Start = max(o.Cluster.Start, o.Cluster.Replicas+1)
-	o.Cluster.Members = max(o.Cluster.Members, min(o.Cluster.Start+2, 7))
-}
-
 // bounds picks random body sizes, and limits that are small enough for such calls to reach them.
 func (o *Options) bounds(r optionRand) {
 	if r.IntN(3) == 0 {

@@ -83,3 +83,12 @@ func (l *oracle) countSwaps(old *membership.Placement) {
 		l.s.fault("swap-abort-" + old.Stage.String())
 	}
 }
+
+// addSwaps adds many swaps to a run, and spare members for them. Any other run may have a few
+// among its random changes.
+func (o *Options) addSwaps(r optionRand) {
+	o.Faults.Swaps = 0.5 + 0.5*r.Float64()
+	o.Faults.Changes = r.dur(100*time.Millisecond, 500*time.Millisecond)
+	o.Cluster.Start = max(o.Cluster.Start, o.Cluster.Replicas+1)
+	o.Cluster.Members = max(o.Cluster.Members, min(o.Cluster.Start+2, 7))
+}

@@ -142,6 +142,10 @@ func (w *worker) repeatCall(n *chainmail.Node) {
 	if _, err := w.sendKeyedCall(n, other, w.rnd.IntN(2)); err == nil && !w.f.lostSince(s.began) {
 		w.f.found.add("repeated", "%s of idempotent/%s was accepted with another value", s.id, w.key)
 	}
+	// If its outcome was lost, either call above has run, and erased the answers of all calls so far.
+	if s.value%erasingValues == 0 && w.f.lostSince(s.began) {
+		w.lastErasure = w.n + 1
+	}
 }
 
 // sendKeyedCall sends a call with the message of one of the two programs, and returns the number of its receipt.

@@ -53,7 +53,7 @@ type worker struct {
 	sagas      []*startedSaga
 	indexed    indexedLog
 
-	lastErasure int // the value of the last keyedCall that may have erased its key
+	lastErasure int // the keyedCalls with lower values may have been erased
 
 	stopWatcher func()
 	mu          sync.Mutex
