@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path"
 	"path/filepath"
@@ -22,7 +21,7 @@ import (
 
 const asOfFlag = "as-of"
 
-// addAsOfFlag adds the flag that chooseSnapshot reads.
+// addAsOfFlag adds the flag that openInput reads.
 func addAsOfFlag(cmd *cobra.Command) {
 	cmd.Flags().String(asOfFlag, "", "take the newest backup of the destination that had ended by this `TIME`, "+
 		"as in 2027-01-05T14:00:00Z, or this long ago, as in 2h; default: the newest")
@@ -40,6 +39,76 @@ func parseAsOf(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, usage("--as-of is %q; write a time with its zone, as in 2027-01-05T14:00:00Z or "+
 		"2027-01-05T15:00+01:00, or how long ago, as in 2h", text)
 }
+
+// openInput opens the snapshot that the argument FILE|DESTINATION and --as-of mean.
+func (c *cli) openInput(cmd *cobra.Command, arg string) (s *backup.Snapshot, err error) {
+	o := backup.OpenOptions{Progress: func(file, files int) { c.progress("downloading file %d of %d", file, files) }}
+	asOf, _ := cmd.Flags().GetString(asOfFlag)
+	if asOf != "" {
+		if o.AsOf, err = parseAsOf(asOf, time.Now()); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case arg == stdio && asOf != "":
+		return nil, usage("--as-of chooses among the backups of a destination, but - is no directory")
+	case arg == stdio:
+		s, err = backup.Read(c.stdin.Reader)
+	default:
+		ctx, stop := interruptible(cmd.Context())
+		defer stop()
+		s, err = backup.Open(ctx, arg, o)
+	}
+	if err != nil {
+		return nil, explainOpenError(arg, err)
+	}
+	if s.Backup.Number != 0 {
+		c.say("using %s, which has all writes from before %s", s.Path, s.Backup.Began.Format(time.RFC3339))
+	}
+	if _, err := textio.ParseDuration(asOf); err == nil {
+		c.say("if you repeat the command, name that file in place of the destination, because --as-of %s moves on", asOf)
+	}
+	return s, nil
+}
+
+// explainOpenError adds the exit code and the next step to an error about the snapshot or destination arg.
+func explainOpenError(arg string, err error) error {
+	const otherTime = "choose another time with --as-of; see: cluster snapshot list DESTINATION"
+	_, hasSeveral := errors.AsType[*backup.SeveralClustersError](err)
+	half, isHalf := errors.AsType[*backup.HalfRestoreError](err)
+	var hint string
+	switch {
+	case hasSeveral:
+		hint = "name one of them as the destination; cluster status shows that of a running cluster"
+	case isHalf:
+		hint = "name a file in place of the destination; the newest is " + half.Newest
+		if half.Before != "" {
+			hint += ", and the last from before the restore is " + half.Before
+		}
+	case errors.Is(err, backup.ErrLocation): // it has its own remedy
+	case errors.Is(err, backup.ErrNoBackups):
+		hint = "name the destination that the members have in backup.to"
+	case errors.Is(err, backup.ErrOneFile):
+		hint = "leave out --as-of, or name the destination"
+	case errors.Is(err, backup.ErrFuture):
+		hint = "check the date and the zone of --as-of, or leave it out for the newest backup"
+	case errors.Is(err, backup.ErrTooEarly):
+		hint = otherTime
+	case errors.Is(err, backup.ErrClock):
+		hint = "name a file in place of the destination, without --as-of; see: cluster snapshot list DESTINATION"
+	case errors.Is(err, disk.ErrScratch):
+		return badInput(err)
+	case !backup.IsDestination(arg):
+		return badSnapshot(err)
+	case backup.IsUnusable(err):
+		return fail(exitFailed, otherTime, "%w", err)
+	default:
+		return fail(exitFailed, "run the command again, or see docs/reference/backups.md", "%w", err)
+	}
+	return fail(exitUsage, hint, "%w", err)
+}
+
+// Replaced by openInput: the rest of this file.
 
 // chooseSnapshot returns the path for openSnapshot that the argument FILE|DESTINATION means.
 func (c *cli) chooseSnapshot(cmd *cobra.Command, arg string) (file string, _ error) {
@@ -64,7 +133,7 @@ func (c *cli) chooseSnapshot(cmd *cobra.Command, arg string) (file string, _ err
 	}
 	err = withCatalogs(cmd.Context(), location, func(ctx context.Context, catalogs []*backup.Catalog) (err error) {
 		if len(catalogs) > 1 {
-			return severalClusters(catalogs)
+			return explainOpenError(arg, &backup.SeveralClustersError{Catalogs: catalogs})
 		}
 		catalog := catalogs[0]
 		var b backup.Backup
@@ -77,7 +146,7 @@ func (c *cli) chooseSnapshot(cmd *cobra.Command, arg string) (file string, _ err
 			b, err = newestBackup(catalog)
 		}
 		if err == nil {
-			_, err = catalog.Ended(ctx, b) // before a long download
+			_, err = catalog.Trailer(ctx, b) // before a long download
 		}
 		if backup.IsUnusable(err) {
 			return fail(exitFailed, otherTimeHint, "%w", err)
@@ -104,18 +173,6 @@ func (c *cli) warnOfHalfRestore(name string) {
 	}
 }
 
-// severalClusters returns the error for a destination that needs a choice. No rule can make it: the
-// cluster at hand may be a new and empty one, and another may be that of a test.
-func severalClusters(catalogs []*backup.Catalog) error {
-	var choices []string
-	for _, c := range catalogs {
-		choices = append(choices, fmt.Sprintf("%s (%s to %s)", c.Location(),
-			c.Backups[0].Began.Format(time.RFC3339), c.Newest().Began.Format(time.RFC3339)))
-	}
-	return fail(exitUsage, "name one of them as the destination; cluster status shows that of a running cluster",
-		"the destination has the backups of %d clusters: %s", len(catalogs), strings.Join(choices, ", "))
-}
-
 const otherTimeHint = "choose another time with --as-of; see: cluster snapshot list DESTINATION"
 
 // newestBackup refuses one from during a restore. The repeat of that restore would take it, and end its
@@ -135,28 +192,15 @@ func newestBackup(catalog *backup.Catalog) (backup.Backup, error) {
 	return newest, fail(exitUsage, hint, "a restore was unfinished during the newest backup, which may have half of it")
 }
 
-// maxAhead is how far --as-of may be ahead of this machine's clock and of all backups.
-const maxAhead = time.Minute
-
 func backupAsOf(ctx context.Context, catalog *backup.Catalog, asOf string) (b backup.Backup, _ error) {
 	t, err := parseAsOf(asOf, time.Now())
 	if err != nil {
 		return b, err
 	}
-	// After a wrong zone or day, the newest backup would be taken, which has the mistake.
-	if time.Until(t) > maxAhead && t.Sub(catalog.Newest().Began) > maxAhead {
-		return b, usage("--as-of is %s in the future; check its date and zone, or leave it out for the newest backup",
-			time.Until(t).Round(time.Minute))
+	if b, err = catalog.AsOf(ctx, t); err != nil {
+		return b, explainOpenError(catalog.Location().String(), err)
 	}
-	b, found, err := catalog.AsOf(ctx, t)
-	switch {
-	case errors.Is(err, backup.ErrClock):
-		return b, fail(exitUsage, "name a file in place of the destination, without --as-of; see: cluster snapshot list DESTINATION", "%w", err)
-	case err == nil && !found:
-		return b, fail(exitUsage, otherTimeHint, "no backup in %s had ended by then; the oldest began at %s",
-			catalog.Location(), catalog.Backups[0].Began.Format(time.RFC3339))
-	}
-	return b, err
+	return b, nil
 }
 
 // download keeps the chain of b for openSnapshot, because a restore reads it several times.

@@ -60,8 +60,8 @@ func describeBackups(ctx context.Context, catalog *backup.Catalog, backups []bac
 	reads.SetLimit(destination.MaxCalls)
 	for i, b := range backups {
 		reads.Go(func() error {
-			ended, err := catalog.Ended(ctx, b)
-			rows[i] = listedBackup{Location: catalog.Location().String(), File: b.Name(), Ended: ended, Bytes: b.Bytes}
+			end, err := catalog.Trailer(ctx, b)
+			rows[i] = listedBackup{Location: catalog.Location().String(), File: b.Name(), Ended: end.Ended, Bytes: b.Bytes}
 			if backup.IsUnusable(err) {
 				rows[i].Problem = err.Error()
 				return nil
@@ -108,11 +108,8 @@ func withCatalogs(ctx context.Context, location destination.Location, f func(con
 	ctx, stop := interruptible(ctx)
 	defer stop()
 	catalogs, err := backup.Find(ctx, dest)
-	switch {
-	case err != nil:
-		return fail(exitFailed, "see docs/reference/backups.md", "%w", err)
-	case len(catalogs) == 0:
-		return fail(exitUsage, "name the destination that the members have in backup.to", "%s has no scheduled backups", location)
+	if err != nil {
+		return explainOpenError(location.String(), err)
 	}
 	return f(ctx, catalogs)
 }

@@ -3,7 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"path"
@@ -92,7 +91,7 @@ func list(ctx context.Context, dest *destination.Destination, dir string) (c *Ca
 }
 
 // Find returns a catalog for each cluster that has backups in dest, ordered by their newest ones.
-// dest may also be the directory of one cluster.
+// dest may also be the directory of one cluster. Without any backup, it fails with ErrNoBackups.
 func Find(ctx context.Context, dest *destination.Destination) ([]*Catalog, error) {
 	top, clusters, err := list(ctx, dest, "")
 	if err != nil {
@@ -107,6 +106,9 @@ func Find(ctx context.Context, dest *destination.Destination) ([]*Catalog, error
 		all = append(all, c)
 	}
 	all = slices.DeleteFunc(all, func(c *Catalog) bool { return len(c.Backups) == 0 })
+	if len(all) == 0 {
+		return nil, fmt.Errorf("%s has %w", dest.Location, ErrNoBackups)
+	}
 	slices.SortStableFunc(all, func(a, b *Catalog) int { return a.Newest().Began.Compare(b.Newest().Began) })
 	return all, nil
 }
@@ -162,42 +164,16 @@ func (c *Catalog) File(ctx context.Context, b Backup) *destination.File {
 
 func (c *Catalog) path(b Backup) string { return path.Join(c.Dir, b.Name()) }
 
-// Ended returns when the last key of b was read. It fails if b's header or trailer is damaged, or
-// if a file of its chain is missing.
-func (c *Catalog) Ended(ctx context.Context, b Backup) (time.Time, error) {
+// Trailer returns the trailer of b. It fails if that or the header is damaged, or if a file of b's chain is missing.
+func (c *Catalog) Trailer(ctx context.Context, b Backup) (snapshot.End, error) {
 	if _, err := c.Chain(b); err != nil {
-		return time.Time{}, err
+		return snapshot.End{}, err
 	}
 	info, err := snapshot.Stat(c.File(ctx, b))
 	if err != nil {
-		return time.Time{}, fmt.Errorf("%s: %w", b.Name(), err)
+		return snapshot.End{}, fmt.Errorf("%s: %w", b.Name(), err)
 	}
-	return info.End.Ended, nil
-}
-
-// ErrClock means that the times of the backups contradict their order.
-var ErrClock = errors.New("a clock was wrong")
-
-// AsOf returns the newest backup that has no write from after t. Those are the ones that had ended by then.
-// It fails with ErrClock if an earlier backup may have such a write.
-func (c *Catalog) AsOf(ctx context.Context, t time.Time) (_ Backup, found bool, _ error) {
-	isLate := func(b Backup) bool { return b.Began.After(t) }
-	for i, b := range slices.Backward(c.Backups) {
-		if isLate(b) {
-			continue
-		}
-		// An error is no reason to take an older backup, because the user would lose writes unawares.
-		ended, err := c.Ended(ctx, b)
-		if err == nil && ended.After(t) {
-			continue
-		}
-		// The names cannot tell which of the two times is wrong.
-		if late := slices.IndexFunc(c.Backups[:i], isLate); err == nil && late >= 0 {
-			err = fmt.Errorf("%w: %s was made after %s", ErrClock, b.Name(), c.Backups[late].Name())
-		}
-		return b, true, err
-	}
-	return Backup{}, false, nil
+	return info.End, nil
 }
 
 // catalogDir is a Catalog as a snapshot.Dir. Its files need not be closed.

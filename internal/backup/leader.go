@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"slices"
 	"time"
 
@@ -98,7 +97,7 @@ func (l *leader) save(ctx context.Context, c *Catalog, chain []Backup) error {
 		chain = nil
 	}
 	defer l.endSnapshots(ctx) // otherwise the next round does, or the next leader
-	b := Backup{Began: saver.Head.Began.Truncate(time.Second), IsDuringRestore: isRestoring(l.member.Placement())}
+	b := Backup{Began: saver.Head.Began.Truncate(time.Second), IsDuringRestore: snapshot.IsRestoring(l.member.Placement())}
 	if chain != nil {
 		b.Base = c.Newest().Number
 	}
@@ -111,7 +110,7 @@ func (l *leader) save(ctx context.Context, c *Catalog, chain []Backup) error {
 			return err
 		}
 		// The name is given already. A pause that has ended may have been that of a restore.
-		if p := l.member.Placement(); !b.IsDuringRestore && (isRestoring(p) || p.Delivery.Resumed > b.Number) {
+		if p := l.member.Placement(); !b.IsDuringRestore && (snapshot.IsRestoring(p) || p.Delivery.Resumed > b.Number) {
 			return errRestoreBegan
 		}
 		return nil
@@ -132,11 +131,6 @@ func (l *leader) save(ctx context.Context, c *Catalog, chain []Backup) error {
 	l.noteFailure("")
 	l.log.Info("backup saved", "file", c.path(b), "bytes", b.Bytes, "elapsed", l.member.Now().Sub(saver.Head.Began))
 	return nil
-}
-
-// isRestoring reports whether a restore may be unfinished. Before upgrade.RestorePauses, it pauses as an operator does.
-func isRestoring(p *membership.Placement) bool {
-	return len(p.Delivery.Restores) > 0 || p.Delivery.Paused && p.Cluster() < upgrade.RestorePauses
 }
 
 // newSaver returns a saver of what has changed since chain. It saves all keys if chain is of no use.
@@ -174,12 +168,6 @@ func (l *leader) indexOf(ctx context.Context, c *Catalog, chain []Backup) (index
 	return index, err
 }
 
-// IsUnusable reports whether err is about a backup itself, not about the way to its destination.
-func IsUnusable(err error) bool {
-	return slices.ContainsFunc([]error{fs.ErrNotExist, snapshot.ErrShort, snapshot.ErrDamaged, snapshot.ErrVersion},
-		func(target error) bool { return errors.Is(err, target) })
-}
-
 // beginSnapshot returns the version at which the snapshot has begun.
 func (l *leader) beginSnapshot(ctx context.Context) (uint64, error) {
 	ctx, done := context.WithTimeout(ctx, raftTimeout)
@@ -205,7 +193,7 @@ func (l *leader) prune(ctx context.Context, c *Catalog) error {
 		return fmt.Errorf("expired backups are kept, because %s cannot be verified: %w", successor.Name(), err)
 	}
 	// A restore may have begun since the newest backup, above all during that read, and may need an expired one.
-	if isRestoring(l.member.Placement()) {
+	if snapshot.IsRestoring(l.member.Placement()) {
 		return nil
 	}
 	// The newest go first, so that an interruption leaves no backup without its base.

@@ -280,7 +280,7 @@ func TestAsOfTakesNoBackupWhoseTimeMayBeWrong(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.locked(func() { c.skew = -time.Hour })
 		time.Sleep(time.Minute)
-		if got, _, err := c.catalog().AsOf(t.Context(), beforeMistake); !errors.Is(err, ErrClock) {
+		if got, err := c.catalog().AsOf(t.Context(), beforeMistake); !errors.Is(err, ErrClock) {
 			t.Errorf("got %s, %v; want ErrClock", got.Name(), err)
 		}
 	})
@@ -296,7 +296,7 @@ func TestAsOfGoesByTheEndInClusterTime(t *testing.T) {
 		for at, want := range map[time.Time]Backup{
 			first.Began.Add(-1): {}, second.Began.Add(9 * time.Second): first, second.Began.Add(10 * time.Second): second,
 		} {
-			if got, _, err := catalog.AsOf(t.Context(), at); got != want || err != nil {
+			if got, err := catalog.AsOf(t.Context(), at); got != want || errors.Is(err, ErrTooEarly) != (want == Backup{}) {
 				t.Errorf("as of %s: got %v, %v; want %v", at, got, err, want)
 			}
 		}

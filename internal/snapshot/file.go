@@ -73,6 +73,17 @@ type End struct {
 	// Ended is after the last key was read, so the snapshot has no later write. Older files lack it.
 	Ended       time.Time `json:"ended,omitzero"`
 	IndexOffset int64     `json:"index_offset,omitempty"` // where the block with the index begins
+	// Restoring has the saved types that a restore was writing during the save, or AllTypes. Their keys may be
+	// partly from before that restore, and partly from after it.
+	Restoring []string `json:"restoring,omitempty"`
+}
+
+// AllTypes stands for all types in End.Restoring.
+const AllTypes = "*"
+
+// WasRestoring reports whether the snapshot may have half of a restore of typ, or with "" of any type.
+func (e End) WasRestoring(typ string) bool {
+	return slices.ContainsFunc(e.Restoring, func(t string) bool { return typ == "" || t == typ || t == AllTypes })
 }
 
 // Info is what a snapshot file says about itself.

@@ -3,6 +3,7 @@ package snapshot
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -103,10 +104,36 @@ func (s *Saver) Save(ctx context.Context, src Source, running uint64, w io.Write
 	if p.Cluster() > s.Head.ClusterVersion {
 		return nil, ErrFinalized
 	}
+	out.end.Restoring = s.restoredTypes(&p, max(running, s.Head.Version))
 	if err := out.Close(); err != nil {
 		return nil, err
 	}
 	return out.index, nil
+}
+
+// IsRestoring reports whether a restore may be unfinished. Before upgrade.RestorePauses, it pauses as an operator does.
+func IsRestoring(p *membership.Placement) bool {
+	return len(p.Delivery.Restores) > 0 || p.Delivery.Paused && p.Cluster() < upgrade.RestorePauses
+}
+
+// restoredTypes returns End.Restoring for a save that began at the given placement version, and has ended at p.
+func (s *Saver) restoredTypes(p *membership.Placement, began uint64) []string {
+	restores := p.Delivery.Restores
+	isOfAll := func(r membership.RunningRestore) bool { return len(r.Types) == 0 }
+	hasPauseEnded := p.Delivery.Resumed > began // the placement does not say whose it was
+	if hasPauseEnded || IsRestoring(p) && (len(restores) == 0 || slices.ContainsFunc(restores, isOfAll)) {
+		return []string{AllTypes}
+	}
+	var types []string
+	for _, typ := range s.Head.SavedTypes {
+		if slices.ContainsFunc(restores, func(r membership.RunningRestore) bool { return slices.Contains(r.Types, typ) }) {
+			types = append(types, typ)
+		}
+	}
+	if encoded, _ := json.Marshal(types); len(encoded) > maxTrailerBytes/2 {
+		return []string{AllTypes}
+	}
+	return types
 }
 
 func (s *Saver) copyPages(ctx context.Context, src Source, running uint64, out *Writer) error {
