@@ -24,6 +24,8 @@ type Head struct {
 	Version    uint64    `json:"version"` // of the placement
 	Members    []string  `json:"members"`
 	SavedTypes []string  `json:"saved_types"` // sorted; some may have no keys
+	// Replicas has the replica counts of the saved types, as in the placement. Older files lack it.
+	Replicas map[string]int `json:"replicas,omitempty"`
 	// Uncoordinated is set if the cluster had no leader. The keys may then disagree on which durable
 	// messages have run, so a restore can lose or repeat some.
 	Uncoordinated bool  `json:"uncoordinated,omitempty"`

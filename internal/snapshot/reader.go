@@ -63,7 +63,7 @@ func (r *reader) advance() error {
 	}
 	position := Position(k)
 	if r.keys > 0 && r.position.Compare(position) >= 0 {
-		return fmt.Errorf("%w: key %s/%s is not in order", ErrDamaged, k.Type, k.Key)
+		return fmt.Errorf("%w: key %.64q of type %.64q is not in order", ErrDamaged, k.Key, k.Type)
 	}
 	r.key = k
 	r.position = position

@@ -66,6 +66,8 @@ func NewSaver(p membership.Placement, o SaveOptions) (*Saver, error) {
 	}
 	h := Head{ID: o.ID, Began: o.Now().UTC(), Cluster: p.ClusterID, Version: p.Version,
 		SavedTypes: savedTypes(p, o.Only), ClusterVersion: p.Cluster(), Chainmail: o.Chainmail}
+	h.Replicas = maps.Clone(p.Replicas)
+	maps.DeleteFunc(h.Replicas, func(typ string, _ int) bool { return !slices.Contains(h.SavedTypes, typ) })
 	for _, m := range p.Base {
 		h.Members = append(h.Members, m.ID)
 	}
@@ -180,7 +182,8 @@ func (s *reportingSource) ReadChanges(ctx context.Context, q Query) (Page, error
 // savedTypes returns the types that a snapshot of the types only has, sorted.
 func savedTypes(p membership.Placement, only []string) []string {
 	isOmitted := func(typ string) bool {
-		return typ == "" || len(only) > 0 && !slices.Contains(only, strings.TrimSuffix(typ, protocol.SegmentSuffix))
+		isDerived := strings.HasSuffix(typ, membership.ClaimSuffix) // a restore builds them again
+		return typ == "" || isDerived || len(only) > 0 && !slices.Contains(only, strings.TrimSuffix(typ, protocol.SegmentSuffix))
 	}
 	// The placement does not list protocol.OutcomeType, which may have records of any type.
 	types := append(slices.DeleteFunc(slices.Collect(maps.Keys(p.Replicas)), isOmitted), protocol.OutcomeType)
