@@ -21,7 +21,7 @@ import (
 
 const asOfFlag = "as-of"
 
-// addAsOfFlag adds the flag that openInput reads.
+// addAsOfFlag adds the flag that openSnapshotArg reads.
 func addAsOfFlag(cmd *cobra.Command) {
 	cmd.Flags().String(asOfFlag, "", "take the newest backup of the destination that had ended by this `TIME`, "+
 		"as in 2027-01-05T14:00:00Z, or this long ago, as in 2h; default: the newest")
@@ -40,8 +40,8 @@ func parseAsOf(text string, now time.Time) (time.Time, error) {
 		"2027-01-05T15:00+01:00, or how long ago, as in 2h", text)
 }
 
-// openInput opens the snapshot that the argument FILE|DESTINATION and --as-of mean.
-func (c *cli) openInput(cmd *cobra.Command, arg string) (s *backup.Snapshot, err error) {
+// openSnapshotArg opens the snapshot that the argument FILE|DESTINATION and --as-of mean.
+func (c *cli) openSnapshotArg(cmd *cobra.Command, arg string) (s *backup.Snapshot, err error) {
 	o := backup.OpenOptions{Progress: func(file, files int) { c.progress("downloading file %d of %d", file, files) }}
 	asOf, _ := cmd.Flags().GetString(asOfFlag)
 	if asOf != "" {
@@ -108,7 +108,7 @@ func explainOpenError(arg string, err error) error {
 	return fail(exitUsage, hint, "%w", err)
 }
 
-// Replaced by openInput: the rest of this file.
+// Replaced by openSnapshotArg: the rest of this file.
 
 // chooseSnapshot returns the path for openSnapshot that the argument FILE|DESTINATION means.
 func (c *cli) chooseSnapshot(cmd *cobra.Command, arg string) (file string, _ error) {
