@@ -84,6 +84,9 @@ type Admin interface {
 	// Overview asks every member what it is doing. Members that do not answer within a second are left
 	// out of the totals.
 	Overview(ctx context.Context) (admin.Overview, error)
+	// Problems returns what is wrong or unusual in the cluster, the most urgent first, as `cluster status`
+	// prints it. The cluster is healthy if each is only a notice. Like Overview, it asks every member.
+	Problems(ctx context.Context) ([]admin.StatusProblem, error)
 	// Events returns the recent events after a sequence number, and a channel that is closed when there
 	// are more.
 	Events(after uint64) ([]admin.Event, <-chan struct{})
@@ -140,13 +143,6 @@ type operator struct {
 func (o operator) Ready(ctx context.Context) []admin.Check { return o.n.self.Ready(ctx) }
 func (o operator) Limits() Limits                          { return *o.n.limits.Load() }
 func (o operator) Incarnation() uint64                     { return o.n.self.Incarnation }
-
-func (o operator) Conflicts() (out []admin.Conflict) {
-	for _, c := range o.n.transport.Conflicts() {
-		out = append(out, admin.Conflict{Member: c.Member, Address: c.Address, ClusterID: c.ClusterID, Own: c.Own, Text: c.Error()})
-	}
-	return out
-}
 
 func (o operator) DeclareLost(ctx context.Context, q admin.LossRequest) (admin.Loss, error) {
 	return o.n.coord.DeclareLost(ctx, q)

@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
+	"chainmail/internal/status"
 	"chainmail/internal/syncx"
 	"chainmail/server/internal/config"
 )
@@ -220,7 +221,7 @@ func (c *cli) submit(ctx context.Context, cl *api.Client, q admin.ChangeRequest)
 
 func (c *cli) printChangeID(ch membership.Change) error {
 	if ch.Outcome == membership.Running && len(ch.Remove) > 0 {
-		c.say("%s yet; to learn when you may: cluster change watch %s", api.NeededText(ch.Remove), ch.ID)
+		c.say("%s yet; to learn when you may: cluster change watch %s", status.NeededText(ch.Remove), ch.ID)
 	}
 	return c.Print(ch, func(w io.Writer) { fmt.Fprintln(w, ch.ID) })
 }
@@ -400,7 +401,7 @@ func (c *cli) followChange(ctx context.Context, cl *api.Client, id string) (admi
 			return resultOf(requested, p.Change), nil
 		}
 		if needed := requested.Leavers.Needed; last == "" && len(needed) > 0 {
-			c.say("%s yet; this command tells when you may", api.NeededText(needed))
+			c.say("%s yet; this command tells when you may", status.NeededText(needed))
 		}
 		line, rest := watchLine(p)
 		switch {

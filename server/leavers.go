@@ -9,20 +9,21 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
+	"chainmail/internal/status"
 )
 
 // leaverRows prints which removed members may be switched off, and which must not.
 func leaverRows(w io.Writer, l admin.Leavers) {
 	if len(l.Needed) > 0 {
-		fmt.Fprintf(w, "still needed\t%s\n", api.NeededText(l.Needed))
+		fmt.Fprintf(w, "still needed\t%s\n", status.NeededText(l.Needed))
 	}
 	if len(l.Released) > 0 {
-		fmt.Fprintf(w, "not needed\t%s\n", api.ReleasedText(l.Released))
+		fmt.Fprintf(w, "not needed\t%s\n", status.ReleasedText(l.Released))
 	}
 }
 
 // endingText describes a change that has ended, whose goal may still be open.
-func endingText(p api.Ending) string {
+func endingText(p status.Ending) string {
 	if p.Goal.Outcome == membership.Running {
 		return p.ID + ", not finished: " + p.Goal.Why
 	}
@@ -46,10 +47,10 @@ func progressOf(ctx context.Context, cl *api.Client, id string) (admin.ChangePro
 	}
 	text := "the last one was " + endingText(*last)
 	if len(last.Leavers.Needed) > 0 {
-		text += "; " + api.NeededText(last.Leavers.Needed)
+		text += "; " + status.NeededText(last.Leavers.Needed)
 	}
 	if len(last.Leavers.Released) > 0 {
-		text += "; " + api.ReleasedText(last.Leavers.Released)
+		text += "; " + status.ReleasedText(last.Leavers.Released)
 	}
 	// Scripts rely on the exit code. The refusal is not wrapped, because its title says that there is no such change.
 	return p, fail(exitFailed, "cluster status, or: cluster change status "+last.ID, "%v; %s", err, text)

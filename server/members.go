@@ -237,7 +237,7 @@ func membersCmd(c *cli) *cobra.Command {
 			return err
 		}
 		p, err := api.GetPlacement.Call(ctx, cl, nil)
-		if away := api.AwayMembers(&p); len(away) > 0 && c.format == formatTable {
+		if away := status.AwayMembers(&p); len(away) > 0 && c.format == formatTable {
 			c.say("away, and back on the ring when started again: %s", plural.List(away, ", "))
 		}
 		return err

@@ -45,7 +45,8 @@ const (
 // actor type, including the application's own types.
 func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	d := document{auth: s.auth, paths: map[string]object{}}
-	d.parts = schema.NewComponents(schemasPath, reflect.TypeFor[Status]().PkgPath(), reflect.TypeFor[admin.Event]().PkgPath())
+	d.parts = schema.NewComponents(schemasPath, reflect.TypeFor[Problem]().PkgPath(), reflect.TypeFor[Status]().PkgPath(),
+		reflect.TypeFor[admin.Event]().PkgPath())
 	// Of two Go types with one name, the first keeps it. So the application's types come last.
 	d.parts.Of(reflect.TypeFor[Problem]())
 	d.parts.Of(reflect.TypeFor[admin.Event]())

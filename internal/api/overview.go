@@ -9,6 +9,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/internal/member"
+	"chainmail/internal/status"
 )
 
 // Overview describes the health and current activity of a cluster, for the web console.
@@ -26,7 +27,7 @@ type Overview struct {
 	// Totals has the types that have keys. It is nil if no member has sent its counts.
 	Totals []admin.TypeTotal `json:"totals"`
 	// Endings has the last change if it has ended, and the earlier ones that have leavers, newest first.
-	Endings []Ending `json:"endings,omitempty"`
+	Endings []status.Ending `json:"endings,omitempty"`
 	admin.Overview
 }
 
@@ -98,9 +99,9 @@ func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {
 	totals := make(chan []admin.TypeTotal, 1) // both requests may wait for a silent member
 	go func() { totals <- member.Of(h.node).Reporter.TypeTotals(ctx) }()
 	all, err := h.node.Admin().Overview(ctx)
-	out := Overview{Status: h.statusNow(ctx, all), Overview: all, Totals: <-totals,
+	out := Overview{Status: member.Of(h.node).Reporter.Status(ctx, all), Overview: all, Totals: <-totals,
 		Types: h.types.typeNames(), Workflows: h.types.workflows(), Topics: h.types.topics(), Fields: h.types.fields()}
-	out.Endings = slices.Collect(endings(h.coord.Placement()))
-	out.Health = out.Status.summary()
+	out.Endings = slices.Collect(status.Endings(h.coord.Placement()))
+	out.Health = out.Status.Headline()
 	return out, err
 }

@@ -79,7 +79,7 @@ func TestOverview(t *testing.T) {
 		t.Errorf("members %+v, events %v", o.Members, o.Events)
 	}
 	if o.Right != "operate" || o.Status.Program != "7" ||
-		o.Health != (StatusProblem{levelNotice, "1 key keeps its callers waiting", "cluster actors show TYPE KEY"}) {
+		o.Health != (StatusProblem{Level: "notice", Text: "1 key keeps its callers waiting", Next: "cluster actors show TYPE KEY"}) {
 		t.Errorf("right %s, status %+v, health %+v", o.Right, o.Status, o.Health)
 	}
 }

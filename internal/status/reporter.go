@@ -63,6 +63,10 @@ type Clock interface {
 // and of its own health. Package member implements it.
 type Member interface {
 	peer.Network
+	// Ready is described at chainmail.Admin.
+	Ready(ctx context.Context) []admin.Check
+	// NoLeader explains why this member reaches no Raft leader, or returns "".
+	NoLeader() string
 	// Links returns the broken links between members.
 	Links() detector.Links
 	// UnconfirmedBy is described at admin.MemberStatus.

@@ -1,4 +1,4 @@
-package api
+package status
 
 import (
 	"fmt"
@@ -50,7 +50,7 @@ func TestEndingsNameEachMemberOnce(t *testing.T) {
 			c.edit(p)
 		}
 		var got []string
-		for e := range endings(p) {
+		for e := range Endings(p) {
 			got = append(got, fmt.Sprint(e.ID, " ", e.Goal.Outcome, " ", e.Leavers))
 		}
 		if !slices.Equal(got, c.want) {

@@ -1,4 +1,4 @@
-package api
+package status
 
 import (
 	"fmt"
@@ -96,11 +96,14 @@ func TestMostUrgentProblemIsFirst(t *testing.T) {
 	f.Refilling = []string{"b"}
 	f.placement.Delivery.Paused = true
 	f.Problems = problemsOf(f)
-	levels := mapSlice(f.Problems, func(p StatusProblem) string { return p.Level })
+	var levels []string
+	for _, p := range f.Problems {
+		levels = append(levels, p.Level)
+	}
 	if want := []string{levelBad, levelWarning, levelNotice}; !slices.Equal(levels, want) {
 		t.Errorf("got the levels %v, want %v", levels, want)
 	}
-	if got, want := f.summary().Text, "Delivery is paused"; !strings.HasPrefix(got, want) {
+	if got, want := f.Headline().Text, "Delivery is paused"; !strings.HasPrefix(got, want) {
 		t.Errorf("got the summary %q, want %q", got, want)
 	}
 }
@@ -131,7 +134,7 @@ func TestUnavailableKeysPrecedeRaft(t *testing.T) {
 			f.activity.Members[1+i].Reachable = false
 		}
 		f.Problems = problemsOf(f)
-		if got := f.summary().Text; !strings.HasPrefix(got, c.want) {
+		if got := f.Headline().Text; !strings.HasPrefix(got, c.want) {
 			t.Errorf("got the summary %q, want %q", got, c.want)
 		}
 	}

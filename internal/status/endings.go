@@ -1,4 +1,4 @@
-package api
+package status
 
 import (
 	"iter"
@@ -16,10 +16,10 @@ type Ending struct {
 	Leavers admin.Leavers `json:"leavers,omitzero"`
 }
 
-// endings returns the changes that have ended, newest first. It has the newest one, and the older ones
+// Endings returns the changes that have ended, newest first. It has the newest one, and the older ones
 // that have a leaver. A member is a leaver only of the newest change that names it. The first ring
 // of a cluster does not count as a change.
-func endings(p *membership.Placement) iter.Seq[Ending] {
+func Endings(p *membership.Placement) iter.Seq[Ending] {
 	return func(yield func(Ending) bool) {
 		changes := p.Changes()
 		returning := AwayMembers(p) // they are meant to run again

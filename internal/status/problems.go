@@ -1,4 +1,4 @@
-package api
+package status
 
 import (
 	"cmp"
@@ -11,27 +11,16 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
-	"chainmail/internal/status"
 	"chainmail/ring"
 )
 
-// StatusProblem is something that is wrong or unusual in a cluster, with its remedy.
-type StatusProblem struct {
-	Level string `json:"level"`          // bad, warning or notice
-	Text  string `json:"text"`           // begins with a word in lower case, never with an ID
-	Next  string `json:"next,omitempty"` // what to do about it; "" if it ends by itself
-}
-
-// The levels of a StatusProblem.
+// The levels of an admin.StatusProblem.
 const (
-	levelBad     = "bad"     // calls or changes may fail now
-	levelWarning = "warning" // calls are served, but the cluster is less safe than it should be
-	levelNotice  = "notice"  // the cluster is healthy all the same
-	levelGood    = "good"    // only in a summary: there is no problem
+	levelBad     = admin.LevelBad
+	levelWarning = admin.LevelWarning
+	levelNotice  = admin.LevelNotice
+	levelGood    = "good" // only in a Headline: there is no problem
 )
-
-// IsNotice reports whether the cluster is healthy in spite of p.
-func (p StatusProblem) IsNotice() bool { return p.Level == levelNotice }
 
 // NoClusterHint is the advice for a member that belongs to no cluster.
 const NoClusterHint = "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."
@@ -45,15 +34,15 @@ type facts struct {
 	awaitsVote bool           // the asked member should be a voter, and is none yet
 }
 
-type problemList []StatusProblem
+type problemList []admin.StatusProblem
 
 func (l *problemList) add(level, text, next string) {
-	*l = append(*l, StatusProblem{level, text, next})
+	*l = append(*l, admin.StatusProblem{Level: level, Text: text, Next: next})
 }
 
 // problemsOf judges a cluster, for the command status, its exit code and the console. The result is
 // sorted by level. Within a level it keeps the order of the code below, where causes precede their effects.
-func problemsOf(f facts) []StatusProblem {
+func problemsOf(f facts) []admin.StatusProblem {
 	list := problemList{}
 	list.addRaft(f)
 	list.addMembers(f)
@@ -62,7 +51,7 @@ func problemsOf(f facts) []StatusProblem {
 	list.addPrograms(f)
 	list.addBackups(f)
 	levels := []string{levelBad, levelWarning, levelNotice}
-	slices.SortStableFunc(list, func(a, b StatusProblem) int {
+	slices.SortStableFunc(list, func(a, b admin.StatusProblem) int {
 		return cmp.Compare(slices.Index(levels, a.Level), slices.Index(levels, b.Level))
 	})
 	return list
@@ -144,7 +133,7 @@ func (l *problemList) addMembers(f facts) {
 	if down := without(f.Down, slices.Concat(lost, f.StoreMissing)); len(down) > 0 {
 		next := startAgain(down)
 		switch {
-		case status.IsAnyNeededForQuorum(f.placement, down): // their removal would be refused
+		case IsAnyNeededForQuorum(f.placement, down): // their removal would be refused
 			next += "; " + f.declareLostHint()
 		case f.Leader == "": // members cannot change
 		case len(without(down, f.HeldBack.Remove)) == len(down): // else an operator's removal would fail the same check
@@ -154,7 +143,7 @@ func (l *problemList) addMembers(f facts) {
 	}
 	if len(f.Keepers) > 0 {
 		l.add(levelBad, subjectOf(f.Keepers)+" removed and down, with the only copies of some keys",
-			startAgain(f.Keepers)+", or if the data is gone permanently: "+status.DeclareLostCommand(f.Keepers...))
+			startAgain(f.Keepers)+", or if the data is gone permanently: "+DeclareLostCommand(f.Keepers...))
 	}
 	const checkNetwork = "check the network, the name lookups and the logs of these members; see: cluster members"
 	if ids := f.needed(func(m admin.MemberStatus) bool { return !m.Reachable }); len(ids) > 0 {
@@ -344,17 +333,17 @@ func (f facts) recentFailures() (n uint64) {
 	return n
 }
 
-// summary returns the most urgent problem as a headline, or says that there is none.
-func (s Status) summary() StatusProblem {
+// Headline returns the most urgent problem, or says that there is none.
+func (s Status) Headline() admin.StatusProblem {
 	switch {
 	case len(s.Problems) > 0:
 		first := s.Problems[0]
 		first.Text = strings.ToUpper(first.Text[:1]) + first.Text[1:]
 		return first
 	case s.Members == 1:
-		return StatusProblem{Level: levelGood, Text: "The only member is up"}
+		return admin.StatusProblem{Level: levelGood, Text: "The only member is up"}
 	}
-	return StatusProblem{Level: levelGood, Text: fmt.Sprintf("All %d members are up", s.Members)}
+	return admin.StatusProblem{Level: levelGood, Text: fmt.Sprintf("All %d members are up", s.Members)}
 }
 
 func without(ids, others []string) []string {
@@ -428,8 +417,8 @@ func (f facts) storeMissingHint() string {
 
 // declareLostHint names all members that may have the only copies, as a declaration must.
 func (f facts) declareLostHint() string {
-	lost := slices.Concat(f.StoreMissing, status.UnavailableReplicas(f.placement))
-	return "if the data is gone permanently: " + status.DeclareLostCommand(lost...)
+	lost := slices.Concat(f.StoreMissing, UnavailableReplicas(f.placement))
+	return "if the data is gone permanently: " + DeclareLostCommand(lost...)
 }
 
 // heldBackHint returns what to do about f.HeldBack.
