@@ -17,6 +17,7 @@ import (
 
 	"chainmail/client"
 	"chainmail/internal/api"
+	"chainmail/internal/batch"
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/upgrade"
@@ -199,7 +200,7 @@ func (c httpAPICaller) restore(keys []snapshot.Key) (int, error) {
 		for i := 0; i < len(keys) && yield(keys[i], nil); i++ {
 		}
 	}
-	err := api.SendBatches(context.Background(), all, snapshot.Size, func(ctx context.Context, batch []snapshot.Key) error {
+	err := batch.Send(context.Background(), all, snapshot.Size, func(ctx context.Context, batch []snapshot.Key) error {
 		out, err := c.client().Restore(ctx, batch, 1, "", api.RestoreOptions{})
 		written.Add(int64(out.Written))
 		return err

@@ -19,6 +19,7 @@ import (
 	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/api"
+	"chainmail/internal/batch"
 	"chainmail/internal/plural"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/upgrade"
@@ -374,7 +375,7 @@ func (r *restorer) restore(ctx context.Context, path string, o api.RestoreOption
 	}
 	send := func(ctx context.Context, keys []snapshot.Key) error { return r.send(ctx, keys, o) }
 	size := func(k snapshot.Key) int { return len(k.Type) + len(k.Key) + snapshot.Size(k) }
-	return api.SendBatches(ctx, wanted, size, send)
+	return batch.Send(ctx, wanted, size, send)
 }
 
 func (r *restorer) send(ctx context.Context, keys []snapshot.Key, o api.RestoreOptions) error {

@@ -16,6 +16,7 @@ import (
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/logs"
+	"chainmail/internal/batch"
 	"chainmail/internal/member"
 	"chainmail/internal/syncx"
 	"chainmail/internal/upgrade"
@@ -84,8 +85,8 @@ type convertedRow struct {
 }
 
 func (h *actorHandlers) importRows(ctx context.Context, r *http.Request, q ImportRequest) (Imported, error) {
-	if len(q.Rows) > maxBatchKeys {
-		return Imported{}, problem("bad-request", "the request has %d rows; send at most %d", len(q.Rows), maxBatchKeys)
+	if len(q.Rows) > batch.MaxKeys {
+		return Imported{}, problem("bad-request", "the request has %d rows; send at most %d", len(q.Rows), batch.MaxKeys)
 	}
 	if err := h.authorizeImport(r, q.Rows); err != nil {
 		return Imported{}, err
@@ -190,7 +191,7 @@ func (x *importer) check(ctx context.Context, rows []ImportRow) error {
 			claiming = append(claiming, i)
 		}
 	}
-	err := x.writeBatch(ctx, len(claiming), func(ctx context.Context, n int) error {
+	err := batch.Write(ctx, x.node.Admin().Limits().Queued, len(claiming), func(ctx context.Context, n int) error {
 		i := claiming[n]
 		key := protocol.Key{Type: x.typ, Name: rows[i].Name().String()}
 		for _, v := range unique[i] {
@@ -226,7 +227,7 @@ func (x *importer) write(ctx context.Context, rows []ImportRow) error {
 	}
 	keys := splitRuns(converted, func(a, b *convertedRow) bool { return a.key == b.key })
 	isSameLog := func(a, b *convertedRow) bool { return a.log != nil && b.log != nil && a.log.Is(b.log) }
-	err := x.writeBatch(ctx, len(keys), func(ctx context.Context, i int) error {
+	err := batch.Write(ctx, x.node.Admin().Limits().Queued, len(keys), func(ctx context.Context, i int) error {
 		for _, run := range splitRuns(keys[i], isSameLog) {
 			err := waitOutRefusals(ctx, func() error {
 				if run[0].log == nil {

@@ -17,6 +17,7 @@ import (
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/batch"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
@@ -224,7 +225,7 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 	if q.DryRun {
 		call = calls.Call{} // a request ID would be written to each key's dedup table
 	}
-	keys, err := snapshot.Unpack(q.Keys, maxBatchKeys)
+	keys, err := snapshot.Unpack(q.Keys, batch.MaxKeys)
 	if err != nil {
 		return Restored{}, problem("bad-request", "%v", err)
 	}
@@ -241,7 +242,7 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 		}
 	}
 	outcomes := make([]kinds.Restored, len(keys))
-	err = h.writeBatch(ctx, len(keys), func(ctx context.Context, i int) (err error) {
+	err = batch.Write(ctx, h.node.Admin().Limits().Queued, len(keys), func(ctx context.Context, i int) (err error) {
 		c := call
 		c.Key = protocol.Key{Type: keys[i].Type, Name: keys[i].Key}
 		outcomes[i], err = calls.Restore(ctx, calls.Of(h.node), c, keys[i].Pages, q.RestoreOptions)

@@ -14,6 +14,7 @@ import (
 
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/api"
+	"chainmail/internal/batch"
 	"chainmail/internal/textio"
 )
 
@@ -53,7 +54,7 @@ func (im Importer) Check(ctx context.Context, spool *Spool, name string, progres
 	uniqueValues := func(yield func(Row, error) bool) {
 		isOpen := true
 		options := api.ImportOptions{Keep: im.Keep, DryRun: true}
-		err := im.send(ctx, api.SendBatches, untilFull, options, progress, func(batch []Row, out api.Imported) {
+		err := im.send(ctx, batch.Send, untilFull, options, progress, func(batch []Row, out api.Imported) {
 			mu.Lock()
 			defer mu.Unlock()
 			for _, x := range out.Invalid {
@@ -88,12 +89,12 @@ func (im Importer) Check(ctx context.Context, spool *Spool, name string, progres
 // counts only what was acknowledged.
 func (im Importer) Store(ctx context.Context, spool *Spool, progress func(n int)) (Totals, error) {
 	if spool.hasUnkeyed { // the entries of a log must follow its state, and each other
-		return im.store(ctx, api.SendBatchesInOrder, spool.Rows(), progress)
+		return im.store(ctx, batch.SendInOrder, spool.Rows(), progress)
 	}
-	return im.store(ctx, api.SendBatches, spool.Rows(), progress)
+	return im.store(ctx, batch.Send, spool.Rows(), progress)
 }
 
-// batcher is the type of api.SendBatches.
+// batcher is the type of batch.Send.
 type batcher func(context.Context, iter.Seq2[Row, error], func(Row) int, func(context.Context, []Row) error) error
 
 func (im Importer) store(ctx context.Context, b batcher, list iter.Seq2[Row, error], progress func(n int)) (t Totals, _ error) {
@@ -140,7 +141,7 @@ func (im Importer) send(ctx context.Context, sendBatches batcher, list iter.Seq2
 // Import is Importer.Store for values of the type kv. It returns how many were acknowledged.
 func Import(ctx context.Context, c *api.Client, values iter.Seq2[Row, error], timeout time.Duration,
 	progress func(n int)) (int, error) {
-	totals, err := Importer{Client: c, Type: kinds.KV, Timeout: timeout}.store(ctx, api.SendBatches, AsValues(values), progress)
+	totals, err := Importer{Client: c, Type: kinds.KV, Timeout: timeout}.store(ctx, batch.Send, AsValues(values), progress)
 	return totals.Imported, err
 }
 
