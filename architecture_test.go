@@ -31,6 +31,7 @@ const (
 	postgres      = "github.com/jackc/pgx/v5"
 	optional      = postgres + " github.com/minio/minio-go/v7"
 	actors        = "internal/actors"
+	httpAPI       = "internal/api server"
 )
 
 // layers orders the packages of the product from the bottom up. A package imports only packages of earlier
@@ -77,9 +78,10 @@ var layers = []layer{
 		why: "clients have no log, no store and no metrics of members"},
 	{packages: "internal/scan internal/status"},
 	{packages: "internal/member"},
+	{packages: "internal/transfer", without: httpAPI, why: "an operation is below its interfaces, so that Go programs can call it"},
+	{packages: "internal/rows", without: httpAPI, why: "it knows only files"},
 	{packages: ".", without: optional + " github.com/hashicorp/hcl/v2", why: "embedders get them only if they import them"},
 	{packages: "chainmailtest server/internal/config internal/api server/metrics"},
-	{packages: "internal/rows"},
 	{packages: "server/httpapi", without: optional + " github.com/spf13/cobra", why: "the HTTP API does not need the command"},
 	{packages: "server/internal/agent", without: optional + " github.com/spf13", why: "the agent knows no command and no flag"},
 	{packages: "server", without: optional, why: "only programs that import engine/store/postgres or server/s3 get their libraries"},

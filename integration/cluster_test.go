@@ -29,6 +29,7 @@ import (
 	"chainmail/internal/rows"
 	"chainmail/internal/status"
 	"chainmail/internal/test/testenv"
+	"chainmail/internal/transfer"
 	"chainmail/transport"
 )
 
@@ -97,7 +98,7 @@ type cluster struct {
 	members []*process.Member
 	client  *api.Client
 	load    *load.Load
-	rows    []rows.Row
+	rows    []transfer.Record
 	place   func(i int) *process.Place // where the i-th member runs; nil: on loopback
 	tls     *tls.Config                // of the test's clients; nil: without TLS
 	proxy   string                     // URL through which the load and the mailers call; "": none
@@ -370,7 +371,7 @@ func (c *cluster) importRows(k int) {
 	all, _, err := rows.Read(bytes.NewReader(navaids.CSV), "navaids.csv", "id")
 	c.must(err)
 	c.rows = all[:k]
-	n, err := rows.Import(waitContext(c.t), c.client, rows.Each(c.rows), time.Minute, func(int) {})
+	n, err := transfer.PutValues(waitContext(c.t), c.client, c.rows, time.Minute, func(int) {})
 	if err != nil || n != k {
 		c.t.Fatalf("%d rows imported: %v", n, err)
 	}

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -13,6 +12,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/rows"
+	"chainmail/internal/transfer"
 )
 
 func actorsExportCmd(c *cli) *cobra.Command {
@@ -21,11 +21,11 @@ func actorsExportCmd(c *cli) *cobra.Command {
 	isCSV := cmd.Flags().Bool("csv", false, "write CSV; implied by an output file whose name ends with .csv")
 	x := c.addExportFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return x.run(cmd, args[0], func(ctx context.Context, cl *api.Client, to io.Writer) (rows.Writer, error) {
+		return x.run(cmd, args[0], func(ctx context.Context, cl *api.Client, to io.Writer) (transfer.Writer, error) {
 			if !*isCSV && !hasCSVName(x.file) {
 				return rows.ToLines(to), nil
 			}
-			columns, err := api.ListColumns.At(args[0]).Call(ctx, cl, nil)
+			columns, err := cl.Columns(ctx, args[0])
 			return rows.ToTable(to, columns), err
 		})
 	}
@@ -39,7 +39,7 @@ func kvExportCmd(c *cli) *cobra.Command {
 		if hasCSVName(x.file) {
 			c.say("%s gets JSON Lines; for CSV, run: cluster actors export kv --csv", x.file)
 		}
-		return x.run(cmd, kinds.KV, func(_ context.Context, _ *api.Client, to io.Writer) (rows.Writer, error) {
+		return x.run(cmd, kinds.KV, func(_ context.Context, _ *api.Client, to io.Writer) (transfer.Writer, error) {
 			return rows.ToExport(to), nil
 		})
 	}
@@ -61,7 +61,7 @@ func (c *cli) addExportFlags(cmd *cobra.Command) *export {
 }
 
 // run exports a type with the writer that open returns.
-func (x *export) run(cmd *cobra.Command, typ string, open func(context.Context, *api.Client, io.Writer) (rows.Writer, error)) error {
+func (x *export) run(cmd *cobra.Command, typ string, open func(context.Context, *api.Client, io.Writer) (transfer.Writer, error)) error {
 	if x.file != stdio {
 		ctx, done := interruptible(cmd.Context()) // so that the unfinished file is removed
 		defer done()
@@ -78,11 +78,11 @@ func (x *export) run(cmd *cobra.Command, typ string, open func(context.Context, 
 	})
 }
 
-// rows is like api.Client.Export. During an upgrade, the member may know only the listing, which suffices for kv.
-func (x *export) rows(ctx context.Context, cl *api.Client, typ string) iter.Seq2[api.Row, error] {
-	return func(yield func(api.Row, error) bool) {
+// rows is like transfer.Rows. During an upgrade, the member may know only the listing, which suffices for kv.
+func (x *export) rows(ctx context.Context, cl *api.Client, typ string) iter.Seq2[transfer.Row, error] {
+	return func(yield func(transfer.Row, error) bool) {
 		isFirst := true
-		for row, err := range cl.Export(ctx, typ, x.prefix) {
+		for row, err := range transfer.Rows(ctx, cl, typ, x.prefix) {
 			if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == "unknown-path" && isFirst && typ == kinds.KV {
 				x.say("the member has an older version, so the export lacks the times of expiry")
 				x.listValues(ctx, cl, yield)
@@ -96,9 +96,9 @@ func (x *export) rows(ctx context.Context, cl *api.Client, typ string) iter.Seq2
 	}
 }
 
-func (x *export) listValues(ctx context.Context, cl *api.Client, yield func(api.Row, error) bool) {
+func (x *export) listValues(ctx context.Context, cl *api.Client, yield func(transfer.Row, error) bool) {
 	err := cl.Each(ctx, kinds.KV, x.prefix, func(it api.Item) error {
-		row := api.Row{Key: it.Key, RawKey: it.Raw}
+		row := transfer.Row{Key: it.Key, RawKey: it.Raw}
 		row.State = it.Value
 		if !yield(row, nil) {
 			return errLimitReached
@@ -106,38 +106,37 @@ func (x *export) listValues(ctx context.Context, cl *api.Client, yield func(api.
 		return nil
 	})
 	if err != nil && !errors.Is(err, errLimitReached) {
-		yield(api.Row{}, err)
+		yield(transfer.Row{}, err)
 	}
 }
 
-func (x *export) copyRows(ctx context.Context, cl *api.Client, typ string, out rows.Writer) error {
-	keys, entries := 0, 0
-	for row, err := range x.rows(ctx, cl, typ) {
-		if err == nil {
-			err = out.Write(&row)
-		}
-		// On a terminal, a full buffer would split characters, whose parts are then escaped. After an error, it
-		// would leave half a line.
-		if err != nil && keys > 0 || x.isTerminal && x.file == stdio {
-			err = cmp.Or(err, out.Flush())
-		}
-		if err != nil {
-			return err
-		}
-		if row.Entry == nil {
-			keys++
-		} else {
-			entries++
-		}
-		x.progress("%d rows so far", keys+entries)
-	}
-	if err := out.Flush(); err != nil {
+func (x *export) copyRows(ctx context.Context, cl *api.Client, typ string, out transfer.Writer) error {
+	total, err := transfer.Export(&shownWriter{Writer: out, export: x}, x.rows(ctx, cl, typ))
+	if err != nil {
 		return err
 	}
-	total := plural.Of(keys, "key", "keys")
-	if entries > 0 {
-		total += " and " + plural.Of(entries, "entry of a log", "entries of logs")
+	text := plural.Of(total.Keys, "key", "keys")
+	if total.Entries > 0 {
+		text += " and " + plural.Of(total.Entries, "entry of a log", "entries of logs")
 	}
-	x.say("%s", total)
+	x.say("%s", text)
 	return nil
+}
+
+// shownWriter shows the progress of an export.
+type shownWriter struct {
+	transfer.Writer
+	export *export
+	rows   int
+}
+
+func (w *shownWriter) Write(row *transfer.Row) error {
+	err := w.Writer.Write(row)
+	// On a terminal, a full buffer would split characters, whose parts are then escaped.
+	if err == nil && w.export.isTerminal && w.export.file == stdio {
+		err = w.Flush()
+	}
+	w.rows++
+	w.export.progress("%d rows so far", w.rows)
+	return err
 }

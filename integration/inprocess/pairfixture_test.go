@@ -21,6 +21,7 @@ import (
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
+	"chainmail/internal/transfer"
 	"chainmail/rpc"
 	"chainmail/topic"
 	"chainmail/workflow"
@@ -366,9 +367,9 @@ func cardRows(key string, sum int, notes ...string) []string {
 	return rows
 }
 
-var keeping, overwriting = api.ImportOptions{Keep: true}, api.ImportOptions{}
+var keeping, overwriting = transfer.ImportOptions{Keep: true}, transfer.ImportOptions{}
 
-func (p *pair) importCards(o api.ImportOptions, rows []string) (result api.Imported) {
+func (p *pair) importCards(o transfer.ImportOptions, rows []string) (result transfer.Imported) {
 	p.t.Helper()
 	body := fmt.Sprintf(`{"keep":%t,"rows":[%s]}`, o.Keep, strings.Join(rows, ","))
 	must(0, json.Unmarshal(p.operate("import/card", body), &result))

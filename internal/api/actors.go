@@ -7,7 +7,6 @@ import (
 	"reflect"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"chainmail"
 	"chainmail/admin"
@@ -19,6 +18,7 @@ import (
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/scan"
+	"chainmail/internal/transfer"
 )
 
 // actorHandlers serves the routes that call, watch, list, save and restore actors.
@@ -174,27 +174,11 @@ func (h *actorHandlers) explain(_ context.Context, r *http.Request, _ NoBody) ([
 	return h.node.Admin().Explain(r.Context(), r.PathValue("type"), r.PathValue("key"))
 }
 
-// Name carries the name of a key in JSON without loss, even if it is not valid UTF-8.
-type Name struct {
-	Key string `json:"key"`
-	Raw []byte `json:"key_base64,omitempty"` // set only if the key is not valid UTF-8; Key then has U+FFFD for the invalid bytes
-}
+// Name carries the name of a key in JSON without loss.
+type Name = transfer.Name
 
 // MakeName returns the JSON form of a key.
-func MakeName(key string) Name {
-	if utf8.ValidString(key) {
-		return Name{Key: key}
-	}
-	return Name{strings.ToValidUTF8(key, string(utf8.RuneError)), []byte(key)}
-}
-
-// String returns the original name of the key, including any bytes that are not valid UTF-8.
-func (n Name) String() string {
-	if n.Raw != nil {
-		return string(n.Raw)
-	}
-	return n.Key
-}
+func MakeName(key string) Name { return transfer.MakeName(key) }
 
 // Item is one key in a listing of an actor type, with its owner and its state as JSON. The format
 // of Value depends on the actor type.

@@ -3,23 +3,21 @@ package api
 import (
 	"bytes"
 	"encoding/base64"
-	"errors"
 	"io"
 	"net/http"
 	"reflect"
-	"unicode/utf8"
 
 	"chainmail/actor"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/transfer"
 	"chainmail/rpc"
 )
 
-// Content carries the bytes that the built-in type kv stores under a key, in JSON: as text if they
-// are valid UTF-8, and as base64 otherwise.
-type Content struct {
-	Text   *string `json:"value,omitempty"`
-	Base64 *string `json:"value_base64,omitempty"`
-}
+// The states of kv and counter in JSON.
+type (
+	Content = transfer.Content
+	Sum     = transfer.Sum
+)
 
 // Value is the JSON body of requests and answers of the built-in type kv: the stored bytes, their
 // stamp, and the stamp that a compare-and-swap expects.
@@ -31,13 +29,7 @@ type Value struct {
 
 // MakeValue wraps the bytes of a kv value for JSON: as text if they are valid UTF-8, and as base64
 // otherwise.
-func MakeValue(b []byte) Value {
-	if utf8.Valid(b) {
-		s := string(b)
-		return Value{Content: Content{Text: &s}}
-	}
-	return base64Value(b)
-}
+func MakeValue(b []byte) Value { return Value{Content: transfer.MakeContent(b)} }
 
 // MakeMessage returns the JSON request body that writes b as a kv value. Unlike MakeValue, it
 // always encodes large values in base64, because JSON escaping can expand a byte of text to 6
@@ -46,23 +38,7 @@ func MakeMessage(b []byte) Value {
 	if len(b) <= maxBody/8 {
 		return MakeValue(b)
 	}
-	return base64Value(b)
-}
-
-func base64Value(b []byte) Value {
-	s := base64.StdEncoding.EncodeToString(b)
-	return Value{Content: Content{Base64: &s}}
-}
-
-// Bytes decodes the bytes of the kv value. It fails unless exactly one of Text and Base64 is set.
-func (v Content) Bytes() ([]byte, error) {
-	switch {
-	case v.Text != nil && v.Base64 == nil:
-		return []byte(*v.Text), nil
-	case v.Base64 != nil && v.Text == nil:
-		return base64.StdEncoding.DecodeString(*v.Base64)
-	}
-	return nil, errors.New("either value or value_base64 is needed")
+	return Value{Content: Content{Base64: new(base64.StdEncoding.EncodeToString(b))}}
 }
 
 // Deleted is the answer to a kv delete.
@@ -73,11 +49,6 @@ type Deleted struct {
 // Delta is the JSON body of a request that adds an amount to a counter.
 type Delta struct {
 	Delta int64 `json:"delta"`
-}
-
-// Sum is a counter's current value, as the JSON answer of its methods "add" and "get".
-type Sum struct {
-	Sum int64 `json:"sum"`
 }
 
 // method adapts a method of the built-in actor types kv and counter to HTTP. Its functions convert

@@ -10,12 +10,11 @@ import (
 	"chainmail"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
-	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/transfer"
 )
 
 // catalog looks up the actor types of a member, both the built-in ones and those of the application.
@@ -112,20 +111,7 @@ func (c *catalog) itemValue(typ string, pages map[string][]byte, detail host.Det
 	if !c.has(typ) {
 		return nil, c.unknownType(typ)
 	}
-	for name, data := range pages {
-		if protocol.IsInternal(name) { // internal to the engine
-			continue
-		}
-		if typ == kinds.Counter {
-			n, err := kinds.ParseInt(data)
-			if err != nil {
-				return nil, err
-			}
-			return json.Marshal(Sum{n})
-		}
-		return json.Marshal(MakeValue(data))
-	}
-	return json.RawMessage("null"), nil
+	return transfer.BuiltinState(typ, pages)
 }
 
 // detailParam returns how much of each container r asks for.

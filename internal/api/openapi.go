@@ -46,7 +46,7 @@ const (
 func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	d := document{auth: s.auth, paths: map[string]object{}}
 	d.parts = schema.NewComponents(schemasPath, reflect.TypeFor[Problem]().PkgPath(), reflect.TypeFor[Status]().PkgPath(),
-		reflect.TypeFor[admin.Event]().PkgPath())
+		reflect.TypeFor[Name]().PkgPath(), reflect.TypeFor[admin.Event]().PkgPath())
 	// Of two Go types with one name, the first keeps it. So the application's types come last.
 	d.parts.Of(reflect.TypeFor[Problem]())
 	d.parts.Of(reflect.TypeFor[admin.Event]())

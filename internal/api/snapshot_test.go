@@ -15,6 +15,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
+	"chainmail/internal/transfer"
 )
 
 // A restore overwrites some keys, and others are unavailable. Its problem must not say that nothing
@@ -52,7 +53,7 @@ func TestImportIsAuthorizedLikePut(t *testing.T) {
 			}
 			return Write
 		}}
-		b, _ := json.Marshal(ImportRequest{Rows: []ImportRow{{Row: newRow("a")}, {Row: Row{RawKey: []byte("b")}}}})
+		b, _ := json.Marshal(transfer.ImportRequest{Rows: []transfer.ImportRow{{Row: transfer.Row{Key: "a"}}, {Row: transfer.Row{RawKey: []byte("b")}}}})
 		for i, x := range []struct {
 			options Options
 			typ     string
@@ -93,7 +94,7 @@ func TestRetriedImportKeepsLaterWrite(t *testing.T) {
 	defer h.Close()
 	client := NewClient([]string{h.URL}, "", nil)
 	defer client.Close()
-	q := ImportRequest{Rows: []ImportRow{{Row: newRow("k"), Value: []byte("imported")}}}
+	q := transfer.ImportRequest{Rows: []transfer.ImportRow{{Row: transfer.Row{Key: "k"}, Value: []byte("imported")}}}
 	if _, err := importRows.At("kv").Call(ctx, client, q); err != nil {
 		t.Fatal(err)
 	}

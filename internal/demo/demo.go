@@ -27,6 +27,7 @@ import (
 	"chainmail/internal/demo/load"
 	"chainmail/internal/process"
 	"chainmail/internal/rows"
+	bulk "chainmail/internal/transfer"
 )
 
 // Options are the settings of the demo.
@@ -57,7 +58,7 @@ var ErrInput = errors.New("input")
 type demo struct {
 	opt       Options
 	dir       string
-	rows      []rows.Row
+	rows      []bulk.Record
 	all       []*process.Member // every member that was ever started
 	live      []*process.Member // members that should be running
 	client    *api.Client
@@ -280,7 +281,7 @@ func (d *demo) awaitStatus(ctx context.Context, m *process.Member, what string, 
 
 func (d *demo) importRows(ctx context.Context) error {
 	for {
-		n, err := rows.Import(ctx, d.client, rows.Each(d.rows), noTimeout, d.progressOf(len(d.rows), "rows"))
+		n, err := bulk.PutValues(ctx, d.client, d.rows, noTimeout, d.progressOf(len(d.rows), "rows"))
 		d.verdict.Imported = n
 		// A long stall of the machine makes a batch expire. Nobody else writes yet, so start over.
 		if p, ok := errors.AsType[*api.Problem](err); !ok || !p.Expired {

@@ -7,30 +7,24 @@ import (
 	"time"
 
 	"chainmail/internal/actors/schema"
-	"chainmail/internal/api"
+	"chainmail/internal/transfer"
 )
 
-// Writer writes the rows of an export to a file. The caller must call Flush at the end.
-type Writer interface {
-	Write(*api.Row) error
-	Flush() error
-}
-
 // ToLines returns the Writer of the files that FromLines reads.
-func ToLines(w io.Writer) Writer { return linesWriter{bufio.NewWriter(w)} }
+func ToLines(w io.Writer) transfer.Writer { return linesWriter{bufio.NewWriter(w)} }
 
 type linesWriter struct{ out *bufio.Writer }
 
-func (w linesWriter) Write(row *api.Row) error { return json.NewEncoder(w.out).Encode(row) }
+func (w linesWriter) Write(row *transfer.Row) error { return json.NewEncoder(w.out).Encode(row) }
 
 func (w linesWriter) Flush() error { return w.out.Flush() }
 
 // ToExport returns the Writer of the files that FromExport reads. The rows must be of the type kv.
-func ToExport(w io.Writer) Writer { return valuesWriter{linesWriter{bufio.NewWriter(w)}} }
+func ToExport(w io.Writer) transfer.Writer { return valuesWriter{linesWriter{bufio.NewWriter(w)}} }
 
 type valuesWriter struct{ linesWriter }
 
-func (w valuesWriter) Write(row *api.Row) error {
+func (w valuesWriter) Write(row *transfer.Row) error {
 	line := exported{Name: row.Name(), Expires: row.Expires}
 	if err := json.Unmarshal(row.State, &line.Content); err != nil {
 		return err
@@ -39,13 +33,13 @@ func (w valuesWriter) Write(row *api.Row) error {
 }
 
 // ToTable returns the Writer of the files that FromTable reads. state has the columns of the rows' states.
-func ToTable(w io.Writer, state []schema.Column) Writer {
+func ToTable(w io.Writer, state []schema.Column) transfer.Writer {
 	return statesWriter{NewTableWriter(w, LayoutOf(state))}
 }
 
 type statesWriter struct{ *TableWriter }
 
-func (w statesWriter) Write(row *api.Row) error {
+func (w statesWriter) Write(row *transfer.Row) error {
 	t := tableRow{Key: row.Key, Expires: row.Expires, Schema: row.Schema, State: row.State, More: *row}
 	t.More.Key = ""
 	t.More.Expires = time.Time{}

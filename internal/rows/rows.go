@@ -1,9 +1,9 @@
-// Package rows reads and writes the files of imports and exports, and sends their rows to a cluster.
+// Package rows reads and writes the files of imports and exports; see package transfer.
 //
 // CSV and JSONLines read records. Table and TableWriter read and write JSON objects as CSV with typed
 // columns. states.go makes rows of these for any actor type, values.go for the simpler files of kv, and
-// export.go writes both. NewSpool reads all rows, and an Importer has a member check them before it
-// stores the first. Memory does not grow with the file.
+// export.go writes both. An import begins at Input.
+// Memory does not grow with the file.
 //
 // A fault in a line is a *textio.Error, and docs/reference/files.md has the rules for users.
 package rows
@@ -16,33 +16,18 @@ import (
 
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/textio"
+	"chainmail/internal/transfer"
 )
-
-// Row is a key and its value, with their line number in the file.
-type Row struct {
-	Line  int
-	Key   string
-	Value []byte
-}
 
 const maxKey = 1 << 10 // the engine's limit
 
-// Faults has the errors of a file in the order of their lines, so that the user can correct several at once.
-type Faults []error
-
-// maxFaults is the number of bad rows at which a check stops.
-const maxFaults = 10
-
-func (f Faults) Error() string   { return errors.Join(f...).Error() }
-func (f Faults) Unwrap() []error { return f }
-
 // FromCSV returns the rows of a CSV file as values of kv. Each is a JSON object with a string for each column.
-func FromCSV(in *CSV) iter.Seq2[Row, error] {
+func FromCSV(in *CSV) iter.Seq2[transfer.Record, error] {
 	fields := map[string]string{}
-	return Checked(in.lines.Name, kinds.MaxValue, func() (Row, error) {
+	return Checked(in.lines.Name, kinds.MaxValue, func() (transfer.Record, error) {
 		line, cells, err := in.Next()
 		if err != nil {
-			return Row{}, err
+			return transfer.Record{}, err
 		}
 		for i, name := range in.Columns {
 			fields[name] = cells[i]
@@ -51,21 +36,21 @@ func FromCSV(in *CSV) iter.Seq2[Row, error] {
 			delete(fields, "")
 		}
 		value, err := json.Marshal(fields)
-		return Row{Line: line, Key: cells[in.Key], Value: value}, err
+		return transfer.Record{Line: line, Key: cells[in.Key], Value: value}, err
 	})
 }
 
 // Checked calls next until it returns io.EOF, and checks the sizes of its keys and values. It stops after
 // the first error. name is the file name for error messages.
-func Checked(name string, maxValue int, next func() (Row, error)) iter.Seq2[Row, error] {
-	return func(yield func(Row, error) bool) {
+func Checked(name string, maxValue int, next func() (transfer.Record, error)) iter.Seq2[transfer.Record, error] {
+	return func(yield func(transfer.Record, error) bool) {
 		for {
 			row, err := next()
 			if errors.Is(err, io.EOF) {
 				return
 			}
 			if err == nil {
-				err = row.check(name, maxValue)
+				err = checkSizes(&row, name, maxValue)
 			}
 			if !yield(row, err) || err != nil {
 				return
@@ -74,8 +59,8 @@ func Checked(name string, maxValue int, next func() (Row, error)) iter.Seq2[Row,
 	}
 }
 
-// check returns an error if the cluster would reject the row.
-func (r *Row) check(name string, maxValue int) error {
+// checkSizes returns an error if the cluster would reject the row.
+func checkSizes(r *transfer.Record, name string, maxValue int) error {
 	switch {
 	case r.Key == "":
 		return textio.Errorf(name, r.Line, "the key is empty")
@@ -88,12 +73,12 @@ func (r *Row) check(name string, maxValue int) error {
 }
 
 // Read returns all rows of a CSV file, for callers that need them in memory. key names the key column.
-func Read(r io.Reader, name, key string) (all []Row, notes []string, err error) {
+func Read(r io.Reader, name, key string) (all []transfer.Record, notes []string, err error) {
 	in, err := NewCSV(r, name, key)
 	if err != nil {
 		return nil, nil, err
 	}
-	spool, err := NewSpool(FromCSV(in), name, func(int) {})
+	spool, err := transfer.NewSpool(FromCSV(in), name, func(int) {})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -7,12 +7,11 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"chainmail/cmd/cluster/demo/navaids"
-	"chainmail/internal/api"
+	"chainmail/internal/transfer"
 )
 
 // readCSV returns the rows of a file with the key column id and its notes, or its error.
@@ -73,7 +72,7 @@ func TestCSVNotesRoundedKeys(t *testing.T) {
 }
 
 func TestLinesShowWhereFieldsBelong(t *testing.T) {
-	_, err := NewSpool(FromLines(strings.NewReader(`{"id":7,"name":"a"}`), "f"), "f", func(int) {})
+	_, err := transfer.NewSpool(FromLines(strings.NewReader(`{"id":7,"name":"a"}`), "f"), "f", func(int) {})
 	if want := `f:1: unknown field "id"; write {"key": "NAME", "state"`; !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}
@@ -123,13 +122,13 @@ func TestCSVKeepsOrRefuses(t *testing.T) {
 
 // readExport returns the rows of an export file, or its error.
 func readExport(r io.Reader) (result string) {
-	spool, err := NewSpool(FromExport(r, "f"), "f", func(int) {})
+	spool, err := transfer.NewSpool(FromExport(r, "f"), "f", func(int) {})
 	if err != nil {
 		return err.Error()
 	}
 	defer spool.Close()
 	for row := range spool.Rows() {
-		var sent api.ImportRow
+		var sent transfer.ImportRow
 		if err := json.Unmarshal(row.Value, &sent); err != nil {
 			return err.Error()
 		}
@@ -189,35 +188,6 @@ func TestReadingStopsAtTheLimit(t *testing.T) {
 		if !strings.Contains(got, x[2]) {
 			t.Errorf("%q: got %.200s, want %s", x[0], got, x[2])
 		}
-	}
-}
-
-func TestSpoolBeyondMemory(t *testing.T) {
-	list := make([]Row, partitions*blockBytes/entryBytes) // about half of the partitions fill a block
-	for i := range list {
-		list[i] = Row{Line: i + 1, Key: strconv.Itoa(i), Value: bytes.Repeat([]byte{byte(i)}, 50)}
-	}
-	spool, err := NewSpool(Each(list), "f", func(int) {})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer spool.Close()
-	n := 0
-	for row, err := range spool.Rows() {
-		if want := list[n]; err != nil || row.Line != want.Line || row.Key != want.Key || !bytes.Equal(row.Value, want.Value) {
-			t.Fatalf("row %d: got line %d, key %q, %v", n, row.Line, row.Key, err)
-		}
-		n++
-	}
-	if n != len(list) {
-		t.Errorf("got %d rows, want %d", n, len(list))
-	}
-	for i := range 100 {
-		list = append(list, Row{Line: len(list) + 1, Key: strconv.Itoa(1450 + i)})
-	}
-	_, err = NewSpool(Each(list), "f", func(int) {})
-	if err == nil || !strings.Contains(err.Error(), `f:65537: key "1450" is already in line 1451`) {
-		t.Errorf("with duplicates: got %v, want the first", err)
 	}
 }
 

@@ -12,27 +12,27 @@ import (
 
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/schema"
-	"chainmail/internal/api"
 	"chainmail/internal/textio"
+	"chainmail/internal/transfer"
 )
 
-// This file reads the files of `actors import`. Each row has the JSON of an api.Row. That of a log's entry has no
+// This file reads the files of `actors import`. Each row has the JSON of an transfer.Row. That of a log's entry has no
 // Key, because it may share that with other rows.
 
 // FromLines returns the rows of a JSON Lines file. name is the file name for error messages.
-func FromLines(r io.Reader, name string) iter.Seq2[Row, error] {
+func FromLines(r io.Reader, name string) iter.Seq2[transfer.Record, error] {
 	in := NewJSONLines(r, name)
 	in.example = `{"key": "NAME", "state": {"FIELD": VALUE, ...}}, as an export does`
-	return fromRows(name, func(row *api.Row) (int, error) { return in.Next(row) })
+	return fromRows(name, func(row *transfer.Row) (int, error) { return in.Next(row) })
 }
 
-// tableRow is an api.Row as a table has it. What most rows lack shares one column.
+// tableRow is an transfer.Row as a table has it. What most rows lack shares one column.
 type tableRow struct {
 	Key     string          `json:"key"`
 	Expires time.Time       `json:"expires,omitzero"`
 	Schema  *int            `json:"schema,omitempty"`
 	State   json.RawMessage `json:"state,omitempty"`
-	More    api.Row         `json:"more,omitzero"`
+	More    transfer.Row    `json:"more,omitzero"`
 }
 
 // LayoutOf returns the layout of a table whose states have the given columns.
@@ -41,8 +41,8 @@ func LayoutOf(state []schema.Column) Layout {
 }
 
 // FromTable returns the rows of a CSV file that has the layout of LayoutOf.
-func FromTable(in *Table, name string) iter.Seq2[Row, error] {
-	return fromRows(name, func(row *api.Row) (int, error) {
+func FromTable(in *Table, name string) iter.Seq2[transfer.Record, error] {
+	return fromRows(name, func(row *transfer.Row) (int, error) {
 		var t tableRow
 		line, err := in.Next(&t)
 		if err != nil {
@@ -74,26 +74,26 @@ func isBlank(state json.RawMessage) bool {
 }
 
 // fromRows calls next until it returns io.EOF, and checks what needs no member.
-func fromRows(name string, next func(*api.Row) (line int, err error)) iter.Seq2[Row, error] {
-	return func(yield func(Row, error) bool) {
+func fromRows(name string, next func(*transfer.Row) (line int, err error)) iter.Seq2[transfer.Record, error] {
+	return func(yield func(transfer.Record, error) bool) {
 		var last awaitedEntries
-		var row api.Row
-		read := func() (Row, error) {
-			row = api.Row{}
+		var row transfer.Row
+		read := func() (transfer.Record, error) {
+			row = transfer.Row{}
 			line, err := next(&row)
 			if errors.Is(err, io.EOF) || err == nil && row.Entry == nil {
 				if err := last.checkEnded(); err != nil {
-					return Row{}, textio.Errorf(name, last.line, "%w", err)
+					return transfer.Record{}, textio.Errorf(name, last.line, "%w", err)
 				}
 			}
 			if err != nil {
-				return Row{}, err
+				return transfer.Record{}, err
 			}
 			if err := last.advance(line, &row); err != nil {
-				return Row{}, textio.Errorf(name, line, "%w", err)
+				return transfer.Record{}, textio.Errorf(name, line, "%w", err)
 			}
 			object, err := json.Marshal(&row)
-			return Row{line, row.Name().String(), object}, err
+			return transfer.Record{Line: line, Key: row.Name().String(), Value: object}, err
 		}
 		for r, err := range Checked(name, MaxRecordBytes, read) {
 			if row.Entry != nil {
@@ -113,7 +113,7 @@ type awaitedEntries struct {
 	logs map[string]host.LogSummary
 }
 
-func (a *awaitedEntries) advance(line int, row *api.Row) error {
+func (a *awaitedEntries) advance(line int, row *transfer.Row) error {
 	key := row.Name().String()
 	if row.Entry == nil {
 		if row.State == nil {

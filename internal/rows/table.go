@@ -12,6 +12,7 @@ import (
 	"chainmail/internal/actors/schema"
 	"chainmail/internal/disk"
 	"chainmail/internal/textio"
+	"chainmail/internal/transfer"
 )
 
 // Table reads a typed CSV file as JSON objects; see Layout. It reads the file twice, because the last row
@@ -118,8 +119,8 @@ func (t *Table) check(l Layout, progress func(n int)) error {
 }
 
 // observeRows shows each cell to its field, and returns the first fault of each bad row.
-func (t *Table) observeRows(progress func(n int)) (faults Faults) {
-	for n := 1; len(faults) < maxFaults; n++ {
+func (t *Table) observeRows(progress func(n int)) (faults transfer.Faults) {
+	for n := 1; len(faults) < transfer.MaxFaults; n++ {
 		line, cells, err := t.in.Next()
 		if errors.Is(err, io.EOF) {
 			break

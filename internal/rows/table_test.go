@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"chainmail/internal/actors/schema"
+	"chainmail/internal/transfer"
 )
 
 type person struct {
@@ -144,10 +145,10 @@ func TestTableAssumesNoDecimalMarkAgainstOtherColumns(t *testing.T) {
 }
 
 func TestTableNamesSeveralBadRows(t *testing.T) {
-	_, _, err := readTable("k,count,born\na,1,\n"+strings.Repeat("b,x,y\nc,2,\n", 2*maxFaults), "k", people)
-	faults, _ := errors.AsType[Faults](err)
-	if len(faults) != maxFaults || !strings.HasPrefix(faults[1].Error(), `f:5: column "count" has "x"`) {
-		t.Errorf("got %v, want the first cells of the first %d bad rows", err, maxFaults)
+	_, _, err := readTable("k,count,born\na,1,\n"+strings.Repeat("b,x,y\nc,2,\n", 2*transfer.MaxFaults), "k", people)
+	faults, _ := errors.AsType[transfer.Faults](err)
+	if len(faults) != transfer.MaxFaults || !strings.HasPrefix(faults[1].Error(), `f:5: column "count" has "x"`) {
+		t.Errorf("got %v, want the first cells of the first %d bad rows", err, transfer.MaxFaults)
 	}
 }
 

@@ -21,10 +21,10 @@ import (
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/kinds"
-	"chainmail/internal/api"
 	"chainmail/internal/binenc"
 	"chainmail/internal/rows"
 	"chainmail/internal/test/testenv"
+	"chainmail/internal/transfer"
 )
 
 // Containers has those of a drawn state. Reflection cannot make generic types.
@@ -80,7 +80,7 @@ func exportLine(t rapid.TB, typ *host.Type, pages map[string][]byte) []byte {
 }
 
 func importLine(typ *host.Type, line []byte) (map[string][]byte, error) {
-	var row api.Row
+	var row transfer.Row
 	if err := codec.ReadJSON(line, &row); err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func exportTable(t rapid.TB, typ *host.Type, pages map[string][]byte) []byte {
 	var file bytes.Buffer
 	p, _, err := typ.Export(pages)
 	w := rows.ToTable(&file, typ.Columns())
-	if err := errors.Join(err, w.Write(&api.Row{Key: "k", Portable: p}), w.Flush()); err != nil {
+	if err := errors.Join(err, w.Write(&transfer.Row{Key: "k", Portable: p}), w.Flush()); err != nil {
 		t.Fatal(err)
 	}
 	return file.Bytes()

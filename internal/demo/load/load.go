@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"chainmail/internal/api"
-	"chainmail/internal/rows"
+	"chainmail/internal/transfer"
 	"chainmail/rpc"
 )
 
@@ -29,7 +29,7 @@ type Config struct {
 	Transport *http.Transport // each worker gets a copy; nil: HTTP without TLS
 	Token     string
 	Counters  int
-	Rows      []rows.Row // rows that were imported before; may be nil
+	Rows      []transfer.Record // rows that were imported before; may be nil
 	Writers   int
 	Readers   int
 	Interval  time.Duration // time between two requests of a worker

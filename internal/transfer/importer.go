@@ -1,11 +1,9 @@
-package api
+package transfer
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"reflect"
 	"sync"
 	"time"
@@ -17,7 +15,6 @@ import (
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/logs"
 	"chainmail/internal/batch"
-	"chainmail/internal/member"
 	"chainmail/internal/syncx"
 	"chainmail/internal/upgrade"
 	"chainmail/rpc"
@@ -60,12 +57,10 @@ type UniqueRow struct {
 	Value []byte `json:"value_base64"` // opaque
 }
 
-// importer serves one ImportRequest.
-type importer struct {
-	*actorHandlers
-	typ     string
-	t       *host.Type // nil for a built-in type
-	options RestoreOptions
+// Importer serves one ImportRequest.
+type Importer struct {
+	Type
+	ImportOptions
 	now     due.Wall
 	call    calls.Call // has the request ID of the batch, so that a retry keeps what callers have written since
 	usesPut bool       // the cluster version does not allow protocol.ImportMethod yet
@@ -84,90 +79,67 @@ type convertedRow struct {
 	isSkipped bool // its key was kept or has expired; set by writeState
 }
 
-func (h *actorHandlers) importRows(ctx context.Context, r *http.Request, q ImportRequest) (Imported, error) {
-	if len(q.Rows) > batch.MaxKeys {
-		return Imported{}, problem("bad-request", "the request has %d rows; send at most %d", len(q.Rows), batch.MaxKeys)
+// NewImporter returns an Importer, if the cluster can store rows of t now. call has the request ID of a batch that its
+// sender may repeat.
+func (t Type) NewImporter(ctx context.Context, o ImportOptions, call calls.Call) (*Importer, error) {
+	x := &Importer{Type: t, ImportOptions: o, now: t.self.Host.Now(), call: call}
+	p := t.self.Coordinator.Placement()
+	if t.custom != nil && t.custom.SchemaVersion > p.Schemas[t.name] { // the owners could not read the pages
+		return nil, errorf(ErrRollout, "member %s has type %s in schema version %d, which may not be written yet",
+			t.self.ID, t.name, t.custom.SchemaVersion)
 	}
-	if err := h.authorizeImport(r, q.Rows); err != nil {
-		return Imported{}, err
+	x.usesPut = p.Cluster() < upgrade.Imports && t.name == kinds.KV && !o.Keep
+	if x.usesPut || p.Cluster() >= upgrade.Imports {
+		return x, nil
 	}
-	x, err := h.newImporter(ctx, r, q.ImportOptions)
-	if err != nil {
-		return Imported{}, err
+	// A member that has just started has not applied its Raft log yet.
+	switch p, err := t.self.Coordinator.LeaderPlacement(ctx); {
+	case err != nil:
+		return nil, errorf(rpc.ErrUnavailable, "member %s cannot learn the cluster version: %v", t.self.ID, err)
+	case p.Cluster() < upgrade.Imports:
+		return nil, errorf(ErrClusterVersion, "this import needs cluster version %d", upgrade.Imports)
 	}
-	if q.DryRun {
-		err = x.check(ctx, q.Rows)
+	return x, nil
+}
+
+// Import checks or stores the rows of the request.
+func (x *Importer) Import(ctx context.Context, rows []ImportRow) (_ Imported, err error) {
+	if x.DryRun {
+		err = x.check(ctx, rows)
 	} else {
-		err = x.write(ctx, q.Rows)
+		err = x.write(ctx, rows)
 	}
 	return x.result, err
 }
 
-// authorizeImport lets whoever may put the values of kv import them. No method sets another state freely.
-func (h *actorHandlers) authorizeImport(r *http.Request, rows []ImportRow) error {
-	if r.PathValue("type") != kinds.KV {
-		return h.auth.authorize(r, route{right: Operate})
-	}
-	for i := range rows { // Options.Allow may decide by the key
-		put := rpc.Message{Type: kinds.KV, Key: rows[i].Name().String(), Method: kinds.Put}
-		if err := h.auth.authorizeCall(r, put); err != nil {
-			return fmt.Errorf("key %q: %w", put.Key, err)
-		}
-	}
-	return nil
-}
-
-func (h *actorHandlers) newImporter(ctx context.Context, r *http.Request, o ImportOptions) (x *importer, err error) {
-	x = &importer{actorHandlers: h, typ: r.PathValue("type"), options: RestoreOptions{Overwrite: !o.Keep},
-		now: member.Of(h.node).Host.Now()}
-	x.t, err = h.portableType(r)
-	if err == nil {
-		err = readCallOptions(r, &x.call)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if x.t != nil && x.t.SchemaVersion > h.types.placement().Schemas[x.typ] { // the owners could not read the pages
-		p := problem("rejected", "member %s has type %s in schema version %d, which may not be written yet",
-			h.node.ID(), x.typ, x.t.SchemaVersion)
-		p.Hint = "end the rollout first, or ask a member with the earlier program; see: cluster status"
-		return nil, p
-	}
-	if x.typ == kinds.KV && !o.Keep {
-		x.usesPut = h.types.placement().Cluster() < upgrade.Imports
-		return x, nil
-	}
-	err = h.checkPageVersion(ctx, upgrade.Imports)
-	if p, ok := errors.AsType[*Problem](err); ok && p.Code == "cluster-version" {
-		p.Detail = fmt.Sprintf("this import needs cluster version %d", upgrade.Imports)
-	}
-	return x, err
+func (x *Importer) restoreOptions() kinds.RestoreOptions {
+	return kinds.RestoreOptions{Overwrite: !x.Keep}
 }
 
 // convert returns a row in its stored form, or what is wrong with it.
-func (x *importer) convert(row *ImportRow) (out convertedRow, err error) {
-	out.key = protocol.Key{Type: x.typ, Name: row.Name().String()}
+func (x *Importer) convert(row *ImportRow) (out convertedRow, err error) {
+	out.key = protocol.Key{Type: x.name, Name: row.Name().String()}
 	isEntry := row.Entry != nil || row.Log != ""
 	switch {
-	case x.t == nil && isEntry:
-		err = fmt.Errorf("type %s has no log", x.typ)
-	case x.t == nil:
-		out.pages, err = builtinPages(x.typ, row)
+	case x.custom == nil && isEntry:
+		err = fmt.Errorf("type %s has no log", x.name)
+	case x.custom == nil:
+		out.pages, err = builtinPages(x.name, row)
 	case row.Value != nil:
 		err = errValueOutsideKV
 	case !isEntry:
-		out.pages, err = x.t.PagesOf(&row.Portable, x.now)
+		out.pages, err = x.custom.PagesOf(&row.Portable, x.now)
 	case row.Entry == nil || !reflect.ValueOf(row.Portable).IsZero():
 		err = errors.New("the row of an entry has key, log and entry, and nothing else")
 	default:
-		if out.log, err = x.t.PortableLog(row.Log); err == nil {
+		if out.log, err = x.custom.PortableLog(row.Log); err == nil {
 			out.batch, err = out.log.BatchOf(row.Entry.String(), &row.Entry.PortableEntry, x.now)
 		}
 	}
 	return out, err
 }
 
-func (x *importer) isExpired(row *convertedRow) bool {
+func (x *Importer) isExpired(row *convertedRow) bool {
 	at := due.WallIn(row.pages[protocol.ExpiryPage])
 	return at != 0 && at <= x.now
 }
@@ -176,8 +148,8 @@ func (x *importer) isExpired(row *convertedRow) bool {
 const maxRowErrorRunes = 1000
 
 // check finds the rows that write would fail on, unless other callers change the cluster meanwhile.
-func (x *importer) check(ctx context.Context, rows []ImportRow) error {
-	actors := member.Of(x.node).Host
+func (x *Importer) check(ctx context.Context, rows []ImportRow) error {
+	actors := x.self.Host
 	errs := make([]error, len(rows))
 	unique := make([][]host.UniqueValue, len(rows))
 	var claiming []int // the rows with unique values
@@ -191,13 +163,13 @@ func (x *importer) check(ctx context.Context, rows []ImportRow) error {
 			claiming = append(claiming, i)
 		}
 	}
-	err := batch.Write(ctx, x.node.Admin().Limits().Queued, len(claiming), func(ctx context.Context, n int) error {
+	err := batch.Write(ctx, x.self.Caller.Limits().Queued, len(claiming), func(ctx context.Context, n int) error {
 		i := claiming[n]
-		key := protocol.Key{Type: x.typ, Name: rows[i].Name().String()}
+		key := protocol.Key{Type: x.name, Name: rows[i].Name().String()}
 		for _, v := range unique[i] {
-			switch isTaken, err := actors.IsTaken(ctx, key, v, x.options); {
+			switch isTaken, err := actors.IsTaken(ctx, key, v, x.restoreOptions()); {
 			case err != nil:
-				return findHints.apply(problem("unavailable", "cannot check the unique values: %v", err))
+				return errorf(ErrUncheckable, "cannot check the unique values: %v", err)
 			case isTaken:
 				errs[i] = fmt.Errorf("another key of the cluster has its value of the unique index %s", v.Index)
 			}
@@ -217,17 +189,17 @@ func (x *importer) check(ctx context.Context, rows []ImportRow) error {
 }
 
 // write stores the rows. Those of one key that follow each other are stored in their order.
-func (x *importer) write(ctx context.Context, rows []ImportRow) error {
+func (x *Importer) write(ctx context.Context, rows []ImportRow) error {
 	converted := make([]convertedRow, len(rows))
 	for i := range rows {
 		var err error
 		if converted[i], err = x.convert(&rows[i]); err != nil {
-			return problem("bad-request", "row %d, key %.100q: %.*v", i, converted[i].key.Name, maxRowErrorRunes, err)
+			return errorf(ErrInvalid, "row %d, key %.100q: %.*v", i, converted[i].key.Name, maxRowErrorRunes, err)
 		}
 	}
 	keys := splitRuns(converted, func(a, b *convertedRow) bool { return a.key == b.key })
 	isSameLog := func(a, b *convertedRow) bool { return a.log != nil && b.log != nil && a.log.Is(b.log) }
-	err := batch.Write(ctx, x.node.Admin().Limits().Queued, len(keys), func(ctx context.Context, i int) error {
+	return batch.Write(ctx, x.self.Caller.Limits().Queued, len(keys), func(ctx context.Context, i int) error {
 		for _, run := range splitRuns(keys[i], isSameLog) {
 			err := waitOutRefusals(ctx, func() error {
 				if run[0].log == nil {
@@ -241,10 +213,6 @@ func (x *importer) write(ctx context.Context, rows []ImportRow) error {
 		}
 		return nil
 	})
-	if err != nil {
-		return partialBatchError(err)
-	}
-	return nil
 }
 
 // splitRuns splits all between the neighbours that do not belong together.
@@ -258,7 +226,7 @@ func splitRuns[T any](all []T, belongTogether func(a, b *T) bool) (runs [][]T) {
 	return runs
 }
 
-var refusalBackoff = syncx.Backoff{First: retryDelay, Max: maxBulkDelay}
+var refusalBackoff = syncx.Backoff{First: 20 * time.Millisecond, Max: time.Second}
 
 // waitOutRefusals calls f again while its call has not run, until ctx ends. If the client repeated the batch
 // instead, the keys could soon no longer tell that from a first attempt; see protocol.MaxRetryAge.
@@ -272,13 +240,13 @@ func waitOutRefusals(ctx context.Context, f func() error) error {
 	}
 }
 
-func (x *importer) writeState(ctx context.Context, row *convertedRow) error {
+func (x *Importer) writeState(ctx context.Context, row *convertedRow) error {
 	if x.isExpired(row) {
 		row.isSkipped = true
 		x.count(&x.result.Expired, 1)
 		return nil
 	}
-	answer, err := calls.Of(x.node).Do(ctx, x.callFor(row))
+	answer, err := x.self.Do(ctx, x.callFor(row))
 	if err == nil && host.IsKept(answer.Body) {
 		row.isSkipped = true
 		x.count(&x.result.Kept, 1)
@@ -287,9 +255,12 @@ func (x *importer) writeState(ctx context.Context, row *convertedRow) error {
 }
 
 // writeEntries stores entries of one log. first is the first row of their key in the batch.
-func (x *importer) writeEntries(ctx context.Context, run []convertedRow, first *convertedRow) error {
-	batches := mapSlice(run, func(r convertedRow) logs.Batch { return r.batch })
-	appended, err := run[0].log.Import(ctx, calls.Of(x.node), first.key.Name, batches)
+func (x *Importer) writeEntries(ctx context.Context, run []convertedRow, first *convertedRow) error {
+	batches := make([]logs.Batch, len(run))
+	for i := range run {
+		batches[i] = run[i].batch
+	}
+	appended, err := run[0].log.Import(ctx, x.self, first.key.Name, batches)
 	switch {
 	case !x.call.IsRepeat || first.isSkipped:
 		x.count(&x.result.Entries, appended)
@@ -299,11 +270,11 @@ func (x *importer) writeEntries(ctx context.Context, run []convertedRow, first *
 	return err
 }
 
-func (x *importer) callFor(row *convertedRow) calls.Call {
+func (x *Importer) callFor(row *convertedRow) calls.Call {
 	c := x.call
 	c.Key = row.key
 	if !x.usesPut {
-		return host.ImportCall(c, row.pages, x.options)
+		return host.ImportCall(c, row.pages, x.restoreOptions())
 	}
 	c.Method = kinds.Put
 	c.Idempotent = true
@@ -314,27 +285,8 @@ func (x *importer) callFor(row *convertedRow) calls.Call {
 	return c
 }
 
-func (x *importer) count(n *int, added int) {
+func (x *Importer) count(n *int, added int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	*n += added
-}
-
-// Import sends a batch of rows, each of which is the JSON of an ImportRow. A retry writes no key twice, and fails once
-// the keys can no longer recognize it; see Problem.Expired. With o.Keep, it need not be recognized.
-func (c *Client) Import(ctx context.Context, typ string, rows []json.RawMessage, o ImportOptions) (out Imported, _ error) {
-	in := struct {
-		Rows []json.RawMessage `json:"rows"`
-		ImportOptions
-	}{rows, o}
-	to := importRows.At(typ)
-	if o.DryRun {
-		to = to.Idempotent()
-	}
-	for {
-		err := to.callInto(ctx, c, in, &out)
-		if p, ok := errors.AsType[*Problem](err); !ok || !p.Expired || !o.Keep {
-			return out, err
-		}
-	}
 }

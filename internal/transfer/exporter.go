@@ -1,21 +1,23 @@
-package api
+package transfer
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
-	"iter"
-	"net/http"
-	"net/url"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
-	"chainmail/internal/member"
 	"chainmail/internal/raw"
-	"chainmail/internal/scan"
 	"chainmail/rpc"
 )
+
+// Query asks for a page of an export.
+type Query struct {
+	Prefix string // of the keys
+	After  string // RowPage.Next of the previous page; "" for the first
+}
 
 // RowPage is one page of an export.
 type RowPage struct {
@@ -39,48 +41,43 @@ const (
 
 // exporter collects one page of an export.
 type exporter struct {
-	*actorHandlers
-	typ   string
-	t     *host.Type // nil for a built-in type
+	Type
 	rows  []Row
 	bytes int
 	at    exportCursor
 }
 
-// exportRows serves a page of an export. Like a listing, it skips no key.
-func (h *actorHandlers) exportRows(ctx context.Context, r *http.Request, _ NoBody) (RowPage, error) {
-	t, err := h.portableType(r)
-	if err != nil {
-		return RowPage{}, err
+// Export returns a page of an export, in key order. Like a listing, it skips no key.
+func (t Type) Export(ctx context.Context, q Query) (RowPage, error) {
+	x := &exporter{Type: t, rows: []Row{}}
+	cursor, err := base64.RawURLEncoding.DecodeString(q.After)
+	if err == nil && len(cursor) > 0 {
+		err = json.Unmarshal(cursor, &x.at)
 	}
-	x := &exporter{actorHandlers: h, typ: r.PathValue("type"), t: t, rows: []Row{}}
-	cursor, err := cursorParam(r)
-	if err != nil || cursor != "" && (json.Unmarshal([]byte(cursor), &x.at) != nil || t == nil && x.at.Logs != nil) {
-		return RowPage{}, problem("bad-request", "after is not a cursor; pass the field next of the previous page")
+	if err != nil || t.custom == nil && x.at.Logs != nil {
+		return RowPage{}, errorf(ErrInvalid, "after is not a cursor; pass the field next of the previous page")
 	}
-	ctx, release := scan.WithPermit(ctx, &h.long.budget.Listings)
-	defer release()
 	hasMore := true
 	if len(x.at.Logs) > 0 {
 		err = x.continueKey(ctx)
 	} else {
-		hasMore, err = x.addKeys(ctx, r.URL.Query().Get("prefix"))
+		hasMore, err = x.addKeys(ctx, q.Prefix)
 	}
 	if err != nil {
-		return RowPage{}, listHints.apply(err)
+		return RowPage{}, err
 	}
 	page := RowPage{Rows: x.rows}
 	if hasMore {
 		next, _ := json.Marshal(x.at) // cannot fail
-		page.Next = encodeCursor(string(next))
+		page.Next = base64.RawURLEncoding.EncodeToString(next)
 	}
 	return page, nil
 }
 
 // addKeys adds the keys after the cursor, and reports whether more rows may follow.
 func (x *exporter) addKeys(ctx context.Context, prefix string) (hasMore bool, _ error) {
-	list, err := member.Of(x.node).List(ctx,
-		raw.ListQuery{Type: x.typ, Prefix: prefix, After: string(x.at.Key), Limit: calls.MaxListItems})
+	list, err := x.self.List(ctx,
+		raw.ListQuery{Type: x.name, Prefix: prefix, After: string(x.at.Key), Limit: calls.MaxListItems})
 	if err != nil {
 		return false, err
 	}
@@ -101,10 +98,10 @@ func (x *exporter) addKeys(ctx context.Context, prefix string) (hasMore bool, _ 
 func (x *exporter) addState(it raw.Item) (err error) {
 	row := newRow(it.Key)
 	x.at = exportCursor{Key: []byte(it.Key)}
-	if x.t == nil {
-		row.Portable, err = x.types.exportBuiltin(x.typ, it.Pages)
+	if x.custom == nil {
+		row.Portable, err = exportBuiltin(x.name, it.Pages)
 	} else {
-		row.Portable, x.at.Logs, err = x.t.Export(it.Pages)
+		row.Portable, x.at.Logs, err = x.custom.Export(it.Pages)
 	}
 	x.rows = append(x.rows, row)
 	x.bytes += rowOverheadBytes + len(it.Key) + len(row.State)
@@ -116,16 +113,13 @@ func (x *exporter) addState(it raw.Item) (err error) {
 
 // undecodable returns the error for a key that this program cannot convert. An export without it would seem complete.
 func (x *exporter) undecodable(key string, err error) error {
-	p := problem("handler-failed", "cannot export the key %q of type %s: %v", key, x.typ, err)
-	p.Title = "Key cannot be decoded"
-	p.Hint = "end a rollout of the type, restore or delete the key, or export the others with a prefix"
-	return p
+	return errorf(ErrUndecodable, "cannot export the key %q of type %s: %v", key, x.name, err)
 }
 
 // continueKey adds further entries of the key in the cursor.
 func (x *exporter) continueKey(ctx context.Context) error {
 	key := string(x.at.Key)
-	list, err := member.Of(x.node).List(ctx, raw.ListQuery{Type: x.typ, Prefix: key, Limit: 1})
+	list, err := x.self.List(ctx, raw.ListQuery{Type: x.name, Prefix: key, Limit: 1})
 	if err != nil {
 		return err
 	}
@@ -136,20 +130,18 @@ func (x *exporter) continueKey(ctx context.Context) error {
 }
 
 func (x *exporter) overtaken(key string) error {
-	p := problem("compacted", "a log of the key %q of type %s was trimmed or deleted during its export", key, x.typ)
-	p.Hint = "export again"
-	return p
+	return errorf(ErrOvertaken, "a log of the key %q of type %s was trimmed or deleted during its export", key, x.name)
 }
 
 // addEntries adds the entries that the cursor selects, up to maxEntryBytes, and advances it.
 func (x *exporter) addEntries(ctx context.Context, it raw.Item) error {
 	for end := x.bytes + maxEntryBytes; len(x.at.Logs) > 0; x.at.Logs = x.at.Logs[1:] {
 		left := &x.at.Logs[0]
-		log, err := x.t.PortableLog(left.Log)
+		log, err := x.custom.PortableLog(left.Log)
 		if err != nil {
-			return problem("bad-request", "%v", err)
+			return errorf(ErrInvalid, "%v", err)
 		}
-		for e, err := range log.ReadRange(ctx, calls.Of(x.node), it.Key, it.Pages, *left) {
+		for e, err := range log.ReadRange(ctx, x.self, it.Key, it.Pages, *left) {
 			if err != nil || x.bytes >= end {
 				return x.explainRead(it.Key, err)
 			}
@@ -177,34 +169,7 @@ func (x *exporter) explainRead(key string, err error) error {
 	case isOfKey:
 		return x.undecodable(key, err)
 	case errors.Is(err, rpc.ErrFailed): // the segment may have been dropped since the listing, which a retry repeats
-		return problem("unavailable", "%v", err)
+		return errorf(rpc.ErrUnavailable, "%v", err)
 	}
 	return err
-}
-
-// Export yields the rows of all keys of a type that begin with prefix, in key order. An error ends the iteration.
-func (c *Client) Export(ctx context.Context, typ, prefix string) iter.Seq2[Row, error] {
-	return func(yield func(Row, error) bool) {
-		for after := ""; ; {
-			var page RowPage
-			to := exportRows.At(typ).Query(url.Values{"prefix": {prefix}, "after": {after}})
-			err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) (err error) {
-				page, err = to.Call(ctx, c, nil)
-				return err
-			})
-			if err != nil {
-				yield(Row{}, err)
-				return
-			}
-			for _, row := range page.Rows {
-				if !yield(row, nil) {
-					return
-				}
-			}
-			after = page.Next
-			if after == "" {
-				return
-			}
-		}
-	}
 }

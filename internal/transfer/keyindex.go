@@ -1,4 +1,4 @@
-package rows
+package transfer
 
 import (
 	"encoding/binary"

@@ -1,18 +1,37 @@
-package rows
+package transfer
 
 import (
 	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"hash/maphash"
 	"io"
 	"iter"
+	"time"
 
 	"chainmail/internal/disk"
 	"chainmail/internal/textio"
 )
+
+// Record is a key and its value, with their line number in a file. For an Import, the value is the JSON of an
+// ImportRow, and the key of a log's entry is "".
+type Record struct {
+	Line  int
+	Key   string
+	Value []byte
+}
+
+// AsValue converts a record whose Value is that of a kv key to one for an Import.
+func (r Record) AsValue(expires time.Time) (_ Record, err error) {
+	// Members of all versions know this form, unless it has an expiry.
+	object := ImportRow{Row: Row{RawKey: []byte(r.Key)}, Value: r.Value}
+	object.Expires = expires
+	r.Value, err = json.Marshal(&object)
+	return r, err
+}
 
 // Spool holds the rows of a file without errors. An import reads them from here, because a pipe cannot be
 // read twice, and a file may change.
@@ -42,7 +61,7 @@ const rowHeadBytes = 16
 
 // NewSpool reads all rows, and calls progress with their number so far. It fails at the first error of
 // list, or if a key has two different values. name is the file name for error messages.
-func NewSpool(list iter.Seq2[Row, error], name string, progress func(n int)) (*Spool, error) {
+func NewSpool(list iter.Seq2[Record, error], name string, progress func(n int)) (*Spool, error) {
 	s, keys := &Spool{}, &keyIndex{seed: maphash.MakeSeed()}
 	defer keys.storage.Close()
 	err := s.write(list, keys, progress)
@@ -57,8 +76,8 @@ func NewSpool(list iter.Seq2[Row, error], name string, progress func(n int)) (*S
 }
 
 // Rows returns the rows in the order of the file.
-func (s *Spool) Rows() iter.Seq2[Row, error] {
-	return func(yield func(Row, error) bool) {
+func (s *Spool) Rows() iter.Seq2[Record, error] {
+	return func(yield func(Record, error) bool) {
 		in := bufio.NewReader(s.from(0))
 		for range s.count {
 			if row, err := readRow(in); !yield(row, err) || err != nil {
@@ -71,7 +90,7 @@ func (s *Spool) Rows() iter.Seq2[Row, error] {
 // Close frees the storage.
 func (s *Spool) Close() { s.storage.Close() }
 
-func (s *Spool) write(list iter.Seq2[Row, error], keys *keyIndex, progress func(n int)) error {
+func (s *Spool) write(list iter.Seq2[Record, error], keys *keyIndex, progress func(n int)) error {
 	out := bufio.NewWriter(io.NewOffsetWriter(&s.storage, 0))
 	var b []byte
 	for row, err := range list {
@@ -101,15 +120,15 @@ func (s *Spool) from(offset int64) io.Reader {
 	return io.NewSectionReader(&s.storage, offset, s.bytes-offset)
 }
 
-func readRow(r io.Reader) (Row, error) {
+func readRow(r io.Reader) (Record, error) {
 	var head [rowHeadBytes]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return Row{}, err
+		return Record{}, err
 	}
 	keyBytes := binary.BigEndian.Uint32(head[8:])
 	b := make([]byte, keyBytes+binary.BigEndian.Uint32(head[12:]))
 	_, err := io.ReadFull(r, b)
-	return Row{Line: int(binary.BigEndian.Uint64(head[:])), Key: string(b[:keyBytes]), Value: b[keyBytes:]}, err
+	return Record{Line: int(binary.BigEndian.Uint64(head[:])), Key: string(b[:keyBytes]), Value: b[keyBytes:]}, err
 }
 
 // checkKeys returns an error for the first row that gives a key another value. Rows are stored
