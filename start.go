@@ -379,7 +379,8 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 		}
 		quota, _ := n.machine.Disk.(pebble.Quota)
 		files, _ := n.machine.Disk.(pebble.FS)
-		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id, FS: files,
+		clock, _ := n.machine.Clock.(pebble.Clock)
+		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id, FS: files, Clock: clock,
 			MemoryBytes: int64(cache.Limit()), OpenFiles: descriptors.Current().Store, Logger: n.log.Named("store"), Quota: quota})
 	case StorePostgres:
 		backend, err = store.Postgres.Open(ctx, n.ctx, n.cfg.StoreDSN, filepath.Join(n.cfg.DataDir, postgresDir), owner, n.log)

@@ -18,6 +18,13 @@ const (
 // the state, and the key is sent ResumeMethod.
 const ErasurePage = PendingPrefix + "erasure"
 
+// WaitingErasurePage takes the place of ErasurePage if the erasure has to wait. It begins with the time of the
+// next attempt.
+const WaitingErasurePage = MessagePrefix + "erasure"
+
+// ErasedPage is the mark that an erasure leaves on its key; see package dedup.
+const ErasedPage = OutcomePrefix + ".erased"
+
 // OutcomePrefix begins the names of the pages that hold the outcomes of calls with an idempotency key;
 // see package dedup. The core treats them like the pages of durable messages.
 const OutcomePrefix = "@outcome/"
@@ -44,6 +51,10 @@ func IsMessagePage(page string) bool {
 
 // IsOutcomePage reports whether the named page is under OutcomePrefix.
 func IsOutcomePage(page string) bool { return strings.HasPrefix(page, OutcomePrefix) }
+
+// IsKeptPage reports whether the named page is under OutcomePrefix only in order to outlive the state.
+// A restore never sets it back.
+func IsKeptPage(page string) bool { return page == KeptTokenPage || page == ErasedPage }
 
 // IsStatePage reports whether the named page belongs to the actor's state.
 func IsStatePage(page string) bool {

@@ -38,7 +38,7 @@ func (s FillState) And(o FillState) FillState {
 // CopyQuery selects which of a member's copies Core.Copies lists: by index, actor type and range
 // of names.
 type CopyQuery struct {
-	Index  Index // ByName, Pending, DeadLetters or ByTerm
+	Index  Index // ByName, Pending, DeadLetters, Erased or ByTerm
 	Type   string
 	Prefix string // of the names; for ByTerm, the name of a secondary index and a slash
 	Mark   string // for ByTerm, the mark in an IndexSet without which a copy makes the listing partial

@@ -62,8 +62,8 @@ func (e *Execute) CheckChanges(changes []Change) (size CopySize, refusal Result)
 	grows := size.State > e.Size.State
 	// A record keeps its outcome as its state. A full replica must get no new outcome in either form.
 	addsOutcome := size.Outcomes > e.Size.Outcomes || grows && IsRecordType(e.Key.Type)
-	// A delete frees space, so the fencing token that it keeps must not prevent it.
-	isOutcome := func(ch Change) bool { return IsOutcomePage(ch.Name) && ch.Name != KeptTokenPage }
+	// A delete frees space, so the fencing token or the mark that it leaves must not prevent it.
+	isOutcome := func(ch Change) bool { return IsOutcomePage(ch.Name) && !IsKeptPage(ch.Name) }
 	switch {
 	case addsOutcome && e.FullReplica != "" && (grows || slices.ContainsFunc(changes, isOutcome)):
 		return refuse(CodeOverloaded, "the idempotency key cannot be stored, because the disk of member %s is almost full; "+

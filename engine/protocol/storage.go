@@ -94,6 +94,7 @@ type Summary struct {
 	Pending     bool  // it has pages under PendingPrefix
 	DeadLetters int32 // number of its pages under DeadLetterPrefix
 	Background  bool  // it has an ActivePage
+	WasErased   bool  // it has an ErasedPage
 	Large       bool  // its pages are stored separately, so that a small change writes little
 	Pages       int   // number of pages
 	Bytes       int   // size of their names and data
@@ -141,6 +142,7 @@ func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 	}
 	s.Pending = pages.HasPrefix(PendingPrefix)
 	s.Background = IsActive(pages)
+	_, s.WasErased = pages.Data(ErasedPage)
 	s.IndexSet = IndexSetOf(pages)
 	s.Due, s.OnlyExpires = DueTime(pages)
 	return s
@@ -161,6 +163,7 @@ const (
 	DeadLetters              // copies with dead letters; At is 0
 	ByExpiry                 // copies whose DuePage has Summary.OnlyExpires, by its time
 	ByTerm                   // one entry for each of the Terms of a copy; see TermPosition
+	Erased                   // copies with an ErasedPage; At is 0
 	Indexes                  // the number of indexes
 )
 
@@ -180,6 +183,8 @@ func (s *Summary) At(x Index, token uint64) (at uint64, ok bool) {
 		return 0, s.Pending
 	case DeadLetters:
 		return 0, s.DeadLetters > 0
+	case Erased:
+		return 0, s.WasErased
 	case ByTerm:
 		return 0, false
 	}

@@ -114,6 +114,8 @@ type Batch struct {
 	// LiveBytes estimates the size of all records after the batch. It tells a backend when deletions
 	// have left much garbage.
 	LiveBytes int64
+	// HasErasure asks the backend to remove old values from its files soon, if that is cheap.
+	HasErasure bool
 	// Tables are further records, which an Ingester has written in advance. They are finished, and
 	// have no span in common with each other or with Ops.
 	Tables []Tables
@@ -141,6 +143,7 @@ func (b *Batch) reset() {
 	b.Ops = b.Ops[:0]
 	b.buf = b.buf[:0]
 	b.Tables = nil
+	b.HasErasure = false
 }
 
 func (b *Batch) set(key, value []byte) { b.Ops = append(b.Ops, Op{key, value}) }

@@ -134,6 +134,7 @@ func (s *Store) encode(b *Batch, p *protocol.Put) {
 	if p.Key.Type != protocol.MarkType {
 		b.updateIndexes(&a, p)
 	}
+	b.HasErasure = b.HasErasure || p.Before.Exists && !p.Before.WasErased && p.After.WasErased
 }
 
 // updateIndexes adds to the batch the sets and deletes that keep the indexes in step with an

@@ -26,5 +26,7 @@
 // would end the process in some of these cases. This package hides such errors from it, and blocks the
 // goroutine that calls Fatalf.
 //
+// A value that was replaced or deleted leaves all files within a day; see purge.go.
+//
 // The Go names in this package may change with every version.
 package pebble

@@ -27,6 +27,7 @@ type failStopFS struct {
 	link disk.Link // of the high-water file, which stands for the directory
 
 	writtenBytes atomic.Uint64 // to all files: the WAL, tables and the manifest
+	avoidsReuse  atomic.Bool   // a recycled WAL is replaced by an empty file; see renewFiles
 }
 
 // Err returns the first error of an operation that changed a file, or nil. That error may have
@@ -96,6 +97,10 @@ func (f *failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, err
 }
 
 func (f *failStopFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if f.avoidsReuse.Load() {
+		f.changeByPath(old, func() error { return f.FS.Remove(old) }) // it hides the errors of a WAL
+		return f.Create(name, c)
+	}
 	return f.create(name, func() (vfs.File, error) { return f.FS.ReuseForWrite(old, name, c) })
 }
 

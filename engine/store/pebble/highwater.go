@@ -18,7 +18,7 @@ import (
 
 // Name and size of the file with which lost writes are detected. It has the number of the latest
 // write (8 bytes), 1 if a corrupt block was found or else 0 (1 byte), and the CRC-32 of both (4
-// bytes). It is the first file of a new directory.
+// bytes). It is the first file of a new directory. The time of the next purge may follow; see purge.go.
 const (
 	highWaterFile  = "HIGH-WATER"
 	highWaterBytes = 13

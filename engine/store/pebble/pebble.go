@@ -28,7 +28,11 @@ type Config struct {
 	Logger      hclog.Logger
 	FS          FS    // nil: the file system of the operating system
 	Quota       Quota // nil: the store may use all space of the file system
+	Clock       Clock // nil: time.Now
 }
+
+// Clock has the time of day, which may jump.
+type Clock interface{ Wall() time.Time }
 
 // FS is a file system.
 type FS = vfs.FS
@@ -44,6 +48,7 @@ type Quota interface {
 //	goroutine   started by  ended by                 waited for by
 //	maintain    Open        Close, or a failure      Close
 //	compact     maintain    its end, or like above   Close
+//	purge       maintain    its end, or like above   Close
 //	a write     BeginWrite  its end                  Close, for at most closeTimeout after a failure
 type Backend struct {
 	cfg   Config
@@ -55,6 +60,7 @@ type Backend struct {
 	reserve   uint64 // see store.Space.ReserveBytes
 	reclaimer reclaimer
 	flattener flattener
+	purger    purger
 	incoming  incoming
 
 	isTruncated bool // Close reads it after the last write
@@ -149,7 +155,7 @@ func (b *Backend) open() (err error) {
 	if err := b.run(context.Background(), func() (err error) { b.db, err = pebble.Open(b.cfg.Dir, b.options()); return err }); err != nil {
 		return err
 	}
-	return b.mark.catchUp(b.db)
+	return errors.Join(b.mark.catchUp(b.db), b.loadPurgeTime())
 }
 
 // verify checks that the database has all writes and a known format, without changing it.
@@ -184,8 +190,9 @@ func (b *Backend) options() *pebble.Options {
 		FormatMajorVersion: pebble.FormatTableFormatV6, // older formats ignore damage in the middle of a WAL
 		CacheSize:          b.cfg.MemoryBytes, MemTableSize: max(memTable, 256<<10), LBaseMaxBytes: baseLevel,
 		L0CompactionThreshold: 2 * compactSublevels, // Pebble counts each sublevel twice
-		L0StopWritesThreshold: stallSublevels, MaxOpenFiles: b.cfg.OpenFiles,
+		L0StopWritesThreshold: stallSublevels, MaxOpenFiles: b.cfg.OpenFiles, MaxManifestFileSize: minManifestBytes,
 		EventListener: &pebble.EventListener{
+			ManifestCreated: b.purger.noteManifest,
 			BackgroundError: b.backgroundError,
 			DataCorruption:  func(info pebble.DataCorruptionInfo) { b.corrupt(info.Details) },
 		},
@@ -382,7 +389,7 @@ func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
 // all earlier ones.
 func (b *Backend) BeginWrite(ctx context.Context, changes *store.Batch) (awaitSync func() error, err error) {
 	// The caller reuses changes as soon as BeginWrite returns, while the write may go on.
-	ops, tables, liveBytes := changes.Ops, changes.Tables, changes.LiveBytes
+	ops, tables, liveBytes, hasErasure := changes.Ops, changes.Tables, changes.LiveBytes, changes.HasErasure
 	count := b.mark.next()
 	results := make(chan error, 2) // nil once the batch has its place, and then the result of the write
 	b.start(func() (err error) {
@@ -398,6 +405,7 @@ func (b *Backend) BeginWrite(ctx context.Context, changes *store.Batch) (awaitSy
 			return err
 		}
 		b.reclaimer.live.Store(liveBytes) // only now can a compaction see the deletions
+		b.purger.noteWrite(hasErasure)
 		return errors.Join(b.mark.raise(count.latest), b.files.link.Check())
 	}, results)
 	awaitNext := func() error {
@@ -439,8 +447,8 @@ func (b *Backend) commit(ops []store.Op, count writeCount, applied chan<- error)
 	return batch.Close()
 }
 
-// maintain syncs the high-water mark, checks that the directory is in place, and frees memory and
-// disk space, until the Backend is closed or fails.
+// maintain syncs the high-water mark, checks that the directory is in place, frees memory and
+// disk space, and purges old values, until the Backend is closed or fails.
 func (b *Backend) maintain() {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -459,6 +467,7 @@ func (b *Backend) maintain() {
 		if b.reclaimer.start(b.db, b.Space()) {
 			b.users.Go(func() { b.reclaimer.compact(b.ctx, b.db, b.reserve/4) })
 		}
+		b.purgeIfDue()
 		if b.flattener.start(b.db) {
 			b.users.Go(func() { b.flattener.compact(b.ctx, b.db) })
 		}

@@ -60,14 +60,18 @@ func (r *reclaimer) start(db *pebble.DB, space store.Space) bool {
 	return true
 }
 
-// compact moves all records into the last level, which frees the disk space of deleted ones. It works
-// in parts of about partBytes, because each part needs that much free space. Pebble reports a failure to
-// the event listener.
+// compact ends what start has begun. Pebble reports a failure to the event listener.
 func (r *reclaimer) compact(ctx context.Context, db *pebble.DB, partBytes uint64) {
 	defer r.running.Store(false)
+	compactAll(ctx, db, partBytes)
+}
+
+// compactAll moves all records into the last level, which frees the disk space of deleted ones. It works
+// in parts of about partBytes, because each part needs that much free space.
+func compactAll(ctx context.Context, db *pebble.DB, partBytes uint64) error {
 	levels, err := db.SSTables()
 	if err != nil {
-		return
+		return err
 	}
 	from := []byte{0}
 	size := uint64(0)
@@ -78,12 +82,12 @@ func (r *reclaimer) compact(ctx context.Context, db *pebble.DB, partBytes uint64
 		size += table.Size
 		if size >= partBytes {
 			to := table.Largest.UserKey
-			if db.Compact(ctx, from, to, false) != nil {
-				return
+			if err := db.Compact(ctx, from, to, false); err != nil {
+				return err
 			}
 			from = to
 			size = 0
 		}
 	}
-	db.Compact(ctx, from, []byte{0xff, 0xff}, false)
+	return db.Compact(ctx, from, []byte{0xff, 0xff}, false)
 }

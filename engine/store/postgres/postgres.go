@@ -32,7 +32,7 @@ type Config struct {
 }
 
 // Backend stores the records of one member in a PostgreSQL schema, as a store.Backend. It connects
-// when it needs to, and again after an error. Open starts one goroutine, which keeps the lock. Close ends it.
+// when it needs to, and again after an error. Open starts two goroutines, which keep the lock and vacuum. Close ends them.
 type Backend struct {
 	cfg  Config
 	log  hclog.Logger
@@ -101,7 +101,33 @@ func Open(ctx context.Context, cfg Config) (*Backend, error) {
 			s.keepLock()
 		}
 	})
+	s.wg.Go(func() {
+		for syncx.Sleep(s.ctx, time.Hour) {
+			if err := s.vacuum(); err != nil && s.ctx.Err() == nil {
+				s.log.Warn("deleted rows cannot be vacuumed", "member", cfg.Owner.Member, "error", err)
+			}
+		}
+	})
 	return s, nil
+}
+
+// vacuum removes the dead rows, which may have erased values, unless that was done in the last 20 hours.
+// Autovacuum waits until there are many. VACUUM FULL would also clear their bytes, but would block the member.
+func (s *Backend) vacuum() error {
+	conn, err := s.connect(s.ctx, false)
+	defer disconnect(conn)
+	if err != nil {
+		return err
+	}
+	var isDue bool
+	if err := conn.QueryRow(s.ctx, s.sql.isVacuumDue, s.cfg.Schema).Scan(&isDue); err != nil || !isDue {
+		return err
+	}
+	if _, err := conn.Exec(s.ctx, "SET statement_timeout = 0"); err != nil {
+		return err
+	}
+	_, err = conn.Exec(s.ctx, s.sql.vacuum)
+	return err
 }
 
 // create creates the schema with its tables, if there is none.

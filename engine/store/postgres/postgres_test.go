@@ -661,3 +661,15 @@ func TestSchemaNames(t *testing.T) {
 		seen[name] = true
 	}
 }
+
+func TestVacuumRunsOnceADay(t *testing.T) {
+	s, _ := open(t, settings(pgtest.Start(t).DSN()))
+	for range 2 {
+		must(t, s.backend.vacuum())
+	}
+	var count int
+	s.queryWriter(t, `SELECT vacuum_count FROM pg_stat_all_tables WHERE relname = 'records'`, &count)
+	if count != 1 {
+		t.Errorf("got %d vacuums, want 1", count)
+	}
+}

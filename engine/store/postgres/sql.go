@@ -38,6 +38,7 @@ type statements struct {
 	state, fence, remove, put, finish, scan, scanBackward   string
 	below, truncate, deleteAll, setEntries                  string
 	release, measureArchive, dropArchive                    string
+	isVacuumDue, vacuum                                     string
 }
 
 // relations is the query that tells whether a schema is missing, empty, a store or used for
@@ -111,6 +112,11 @@ SELECT count(*) FILTER (WHERE fresh) FROM w`),
 		scan:   in(`SELECT key, value FROM @records WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3`),
 
 		scanBackward: in(`SELECT key, value FROM @records WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3`),
+
+		isVacuumDue: `SELECT coalesce(last_vacuum < now() - interval '20 hours', true) FROM pg_stat_all_tables
+WHERE schemaname = $1 AND relname = 'records'`,
+		// To truncate the file, it would take an exclusive lock.
+		vacuum: in(`VACUUM (INDEX_CLEANUP ON, TRUNCATE OFF) @records`),
 
 		below:      in(`SELECT array_agg(key), array_agg(value) FROM @records WHERE key < $1`),
 		truncate:   in(`TRUNCATE @records`),
