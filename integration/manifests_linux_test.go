@@ -108,7 +108,8 @@ chainmail:
 		texts[id] = m.text
 	}
 	for id, wants := range map[string][]string{
-		"StatefulSet/shop-chainmail":    {"own-label", "own-annotation", "own-account", `to = "/own-backups"`, `keep = "0"`, "own-keys"},
+		"StatefulSet/shop-chainmail": {"own-label", "own-annotation", "own-account", `to = "/own-backups"`, `keep = "0"`,
+			`secretName: "own-keys"`, "CLUSTER_AWS_KEYS_DIR"},
 		"StatefulSet/shop-second":       {"serviceAccountName: \"shop-second\""},
 		"Job/shop-chainmail-scale":      {"job-label", "job-annotation"},
 		"ServiceAccount/own-account":    {"own-role"},

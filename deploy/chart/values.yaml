@@ -16,7 +16,7 @@ publicPort: 0
 
 # Scheduled backups; see docs/operate/backup.md. Without "to", there are none.
 backup:
-  to: "" # s3://BUCKET/PREFIX, or a directory in volumeMounts that all pods share
+  to: "" # s3://BUCKET/PREFIX, or a directory in volumeMounts that all pods share; none: end the backups
   every: 15m
   full: 24h
   keep: 30d # "0": forever

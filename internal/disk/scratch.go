@@ -92,11 +92,18 @@ func (s *Scratch) checkSpace(size int64) error {
 	if err := syscall.Fstatfs(int(s.file.Fd()), &space); err != nil {
 		return err
 	}
-	if free := space.Bavail * uint64(space.Bsize); free < uint64(min(size, MaxReserveBytes)) {
+	free, total := int64(space.Bavail)*int64(space.Bsize), int64(space.Blocks)*int64(space.Bsize)
+	if free < min(size, MaxReserveBytes) || os.Getenv("KUBERNETES_SERVICE_HOST") != "" && causesEviction(size, free, total) {
 		return fmt.Errorf("the file has %d MiB, and its disk has only %d MiB left", size>>20, free>>20)
 	}
 	s.checkedBytes = size + scratchMemoryBytes
 	return nil
+}
+
+// causesEviction reports whether a file is about to take a disk below a tenth of free space, at which the kubelet
+// evicts the pods of its node.
+func causesEviction(size, free, total int64) bool {
+	return free < total/10+min(size, total/100) && free+size > total/10
 }
 
 func scratchError(err error) error {

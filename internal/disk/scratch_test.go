@@ -29,3 +29,15 @@ func TestScratchWorksWithAndWithoutDirectory(t *testing.T) {
 		t.Errorf("got the files %v, want none", left)
 	}
 }
+
+func TestScratchStopsBeforeTheKubeletEvicts(t *testing.T) {
+	const total = 1000
+	for _, x := range []struct {
+		size, free int64
+		want       bool
+	}{{300, 200, false}, {300, 109, true}, {1, 105, false}, {5, 104, true}, {5, 50, false}} { // the last is no node's disk
+		if got := causesEviction(x.size, x.free, total); got != x.want {
+			t.Errorf("%+v: got %v", x, got)
+		}
+	}
+}

@@ -6,15 +6,18 @@ import (
 	"context"
 	"crypto/md5"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"chainmail/internal/backup/destination"
@@ -33,6 +36,7 @@ type bucket struct {
 	transport    *http.Transport
 	keys         *chain
 	name, prefix string
+	encryption   encrypt.ServerSide // nil: the bucket's default
 }
 
 func open(l destination.Location) (destination.Store, error) {
@@ -56,7 +60,37 @@ func open(l destination.Location) (destination.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &bucket{core: core, transport: transport, keys: keys, name: l.Bucket, prefix: l.Path}, nil
+	// The library would use Amazon's dual-stack host anyway, which the private DNS of a VPC endpoint does not cover.
+	core.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
+	b := &bucket{core: core, transport: transport, keys: keys, name: l.Bucket, prefix: l.Path}
+	switch l.Encryption {
+	case destination.S3Encryption:
+		b.encryption = encrypt.NewSSE()
+	case destination.KMSEncryption:
+		b.encryption, _ = encrypt.NewSSEKMS(l.KMSKey, nil) // it fails only for a context
+	}
+	return b, nil
+}
+
+// isFromStore reports whether the store has sent an error. The library invents a code for the plain answer of a
+// proxy, such as NoSuchKey for any 404.
+func isFromStore(e minio.ErrorResponse) bool { return e.XMLName.Local != "" || e.RequestID != "" }
+
+// transferError returns the error of a request that package destination may repeat.
+func (b *bucket) transferError(err error) error {
+	e := minio.ToErrorResponse(err)
+	err = b.keys.redact(err)
+	isTransient := e.StatusCode/100 != 4 || e.StatusCode == http.StatusRequestTimeout || e.StatusCode == http.StatusTooManyRequests ||
+		slices.Contains([]string{"RequestTimeout", "ExpiredToken", "BadDigest", "IncompleteBody"}, e.Code)
+	switch {
+	case e.StatusCode == http.StatusNotFound && !isFromStore(e):
+		return errors.New("the answer is 404, but not that of an S3 store; check the endpoint and its proxy")
+	case e.Code == minio.NoSuchKey:
+		return fs.ErrNotExist
+	case isTransient:
+		return err
+	}
+	return fmt.Errorf("%w: %w", destination.ErrRefused, err)
 }
 
 func (b *bucket) key(name string) string { return path.Join(b.prefix, name) }
@@ -72,7 +106,7 @@ func (b *bucket) List(ctx context.Context, dir string) ([]destination.Entry, err
 			return nil, b.keys.redact(object.Err)
 		}
 		name, isDir := strings.CutSuffix(strings.TrimPrefix(object.Key, prefix), "/")
-		entries = append(entries, destination.Entry{Name: name, Bytes: object.Size, IsDir: isDir})
+		entries = append(entries, destination.Entry{Name: name, Bytes: object.Size, Tag: object.ETag, IsDir: isDir})
 	}
 	return entries, ctx.Err() // the library ends a listing silently when ctx does
 }
@@ -83,10 +117,8 @@ func (b *bucket) ReadAt(ctx context.Context, name string, p []byte, offset int64
 		return err
 	}
 	body, _, _, err := b.core.GetObject(ctx, b.name, b.key(name), o)
-	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
-		return fs.ErrNotExist
-	} else if err != nil {
-		return b.keys.redact(err)
+	if err != nil {
+		return b.transferError(err)
 	}
 	defer body.Close()
 	_, err = io.ReadFull(body, p)
@@ -101,6 +133,10 @@ func (b *bucket) DeleteUploads(ctx context.Context, dir string, matches func(nam
 	prefix := b.dirKey(dir)
 	// One page suffices, because each round of backups calls this.
 	page, err := b.core.ListMultipartUploads(ctx, b.name, prefix, "", "", "", 0)
+	if err == nil && len(page.Uploads) == 0 {
+		// MinIO takes a prefix for a whole key. A policy may forbid this request, so its error does not count.
+		page, _ = b.core.ListMultipartUploads(ctx, b.name, "", "", "", "", 0)
+	}
 	for _, u := range page.Uploads {
 		if name, isInDir := strings.CutPrefix(u.Key, prefix); err == nil && isInDir && matches(name) {
 			err = (&upload{bucket: b, object: u.Key, id: u.UploadID}).Abort(ctx)
@@ -112,7 +148,7 @@ func (b *bucket) DeleteUploads(ctx context.Context, dir string, matches func(nam
 func (b *bucket) Close() { b.transport.CloseIdleConnections() }
 
 func (b *bucket) Create(ctx context.Context, name string) (destination.Upload, error) {
-	id, err := b.core.NewMultipartUpload(ctx, b.name, b.key(name), minio.PutObjectOptions{})
+	id, err := b.core.NewMultipartUpload(ctx, b.name, b.key(name), minio.PutObjectOptions{ServerSideEncryption: b.encryption})
 	return &upload{bucket: b, object: b.key(name), id: id}, b.keys.redact(err)
 }
 
@@ -131,12 +167,12 @@ func (u *upload) Append(ctx context.Context, part []byte) error {
 	if err == nil {
 		u.parts = append(u.parts, minio.CompletePart{PartNumber: number, ETag: sent.ETag})
 	}
-	return u.bucket.keys.redact(err)
+	return u.bucket.transferError(err)
 }
 
 func (u *upload) Commit(ctx context.Context) error {
 	_, err := u.bucket.core.CompleteMultipartUpload(ctx, u.bucket.name, u.object, u.id, u.parts, minio.PutObjectOptions{})
-	return u.bucket.keys.redact(err)
+	return u.bucket.transferError(err)
 }
 
 func (u *upload) Abort(ctx context.Context) error {

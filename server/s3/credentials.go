@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -18,6 +19,9 @@ import (
 // and all other requests wait for it.
 const roleTimeout = 10 * time.Second
 
+// refreshRetryInterval is how long the old credentials of a role are used after a refresh has failed.
+const refreshRetryInterval = time.Minute
+
 // providers returns the sources of credentials for l, in the order in which they are tried.
 func providers(l destination.Location) []credentials.Provider {
 	file := &credentials.FileAWSCredentials{Profile: l.Profile}
@@ -28,9 +32,32 @@ func providers(l destination.Location) []credentials.Provider {
 		return []credentials.Provider{&credentials.IAM{Client: &http.Client{Timeout: roleTimeout}}}
 	case l.Profile != "": // the variables may be those of the application
 		return []credentials.Provider{file}
+	case os.Getenv(keysDirVariable) != "":
+		return []credentials.Provider{keysDir(os.Getenv(keysDirVariable)), &credentials.EnvAWS{}, file}
 	}
 	return []credentials.Provider{&credentials.EnvAWS{}, file}
 }
+
+const keysDirVariable = "CLUSTER_AWS_KEYS_DIR"
+
+// keysDir provides the keys in a directory with a file for each variable, such as a mounted Secret of Kubernetes.
+// Unlike variables, these follow a rotation.
+type keysDir string
+
+func (d keysDir) Retrieve() (credentials.Value, error) {
+	read := func(name string) string {
+		text, _ := os.ReadFile(filepath.Join(string(d), name)) // without keys, the next provider is asked
+		return strings.TrimSpace(string(text))
+	}
+	return credentials.Value{AccessKeyID: read("AWS_ACCESS_KEY_ID"), SecretAccessKey: read("AWS_SECRET_ACCESS_KEY"),
+		SessionToken: read("AWS_SESSION_TOKEN"), SignerType: credentials.SignatureV4}, nil
+}
+
+func (d keysDir) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
+	return d.Retrieve()
+}
+
+func (keysDir) IsExpired() bool { return true }
 
 func firstVariable(names ...string) string {
 	for _, name := range names {
@@ -45,6 +72,7 @@ func firstVariable(names ...string) string {
 type chain struct {
 	providers []credentials.Provider
 	current   credentials.Provider // nil until one has had credentials
+	retryAt   time.Time            // of a failed refresh
 
 	last atomic.Pointer[credentials.Value] // for redact; the library's lock guards only the fields above
 }
@@ -68,12 +96,19 @@ func (c *chain) RetrieveWithCredContext(cc *credentials.CredContext) (credential
 			why = fmt.Errorf("no credentials for S3, because the role has failed: %s", err.Error())
 		}
 	}
+	// A role is refreshed well before its credentials expire.
+	if last := c.last.Load(); last != nil && time.Until(last.Expiration) > refreshRetryInterval {
+		c.retryAt = time.Now().Add(refreshRetryInterval)
+		return *last, nil
+	}
 	return credentials.Value{}, why
 }
 
 func (c *chain) Retrieve() (credentials.Value, error) { return c.RetrieveWithCredContext(nil) }
 
-func (c *chain) IsExpired() bool { return c.current == nil || c.current.IsExpired() }
+func (c *chain) IsExpired() bool {
+	return !time.Now().Before(c.retryAt) && (c.current == nil || c.current.IsExpired())
+}
 
 // redact removes the credentials from an error. A store or a proxy may quote the request, and the error
 // is shown in the status and the log.

@@ -77,6 +77,10 @@ spec:
             # application, and for an image that knows no such file.
             - {name: CLUSTER_TOKEN_FILE, value: /etc/cluster-acl/token}
             - {name: CLUSTER_TOKEN, valueFrom: {secretKeyRef: {name: {{ include "chainmail.secretName" . | quote }}, key: token}}}
+            {{- if (.Values.backup).existingSecret }}
+            # These files follow a rotation of the keys. The variables below do not.
+            - {name: CLUSTER_AWS_KEYS_DIR, value: /etc/cluster-backup}
+            {{- end }}
             {{- range .Values.env }}
             - {{ toJson . }}
             {{- end }}
@@ -114,10 +118,16 @@ spec:
             - {name: acl, mountPath: /etc/cluster-acl}
             - {name: ca, mountPath: /etc/cluster-ca}
             - {name: tls, mountPath: /etc/cluster-tls}
+            {{- if (.Values.backup).existingSecret }}
+            - {name: backup-keys, mountPath: /etc/cluster-backup}
+            {{- end }}
             {{- range .Values.volumeMounts }}
             - {{ toJson . }}
             {{- end }}
       volumes:
+        {{- with (.Values.backup).existingSecret }}
+        - {name: backup-keys, secret: {secretName: {{ quote . }}}}
+        {{- end }}
         {{- range .Values.volumes }}
         - {{ toJson . }}
         {{- end }}

@@ -2,8 +2,12 @@ package destination
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"time"
+
+	"chainmail/internal/syncx"
 )
 
 // Store is a kind of storage. Its names are relative to its Location, with slashes. It must be safe
@@ -33,8 +37,12 @@ type Upload interface {
 type Entry struct {
 	Name  string // without its directory
 	Bytes int64
+	Tag   string // changes when the file is written to: its ETag, or its time of modification
 	IsDir bool
 }
+
+// ErrRefused is matched by an error of a Store after which the same call would fail again.
+var ErrRefused = errors.New("the store refuses the request")
 
 // OpenS3 opens a bucket, and sends no request for that. It is nil unless package server/s3 is imported.
 var OpenS3 func(Location) (Store, error)
@@ -44,6 +52,8 @@ const (
 	callTimeout = time.Minute
 	// minBytesPerSecond is the slowest transfer that does not count as hanging.
 	minBytesPerSecond = 128 << 10
+	// repeatTimeout is how long a bucket may fail before a transfer ends, and loses all that it has done.
+	repeatTimeout = 5 * time.Minute
 	// cleanupTimeout is how long work goes on after its context has ended. It delays the stop of a member.
 	cleanupTimeout = 500 * time.Millisecond
 	// MaxCalls is the number of calls that run at once. It includes those that hang, and so bounds
@@ -102,6 +112,35 @@ func (d *Destination) DeleteUploads(ctx context.Context, dir string, matches fun
 	return d.call(ctx, "delete the unfinished files in", dir, 0, func(ctx context.Context) error {
 		return d.store.DeleteUploads(ctx, dir, matches)
 	})
+}
+
+// transfer is call for a piece of a long transfer. It repeats f for a bucket. A file system repeats its requests
+// itself, and its errors last.
+func (d *Destination) transfer(ctx context.Context, verb, name string, bytes int, f func(context.Context) error) error {
+	// An attempt may outlive its timeout, and succeed. A part must not be appended again then.
+	turn := make(chan struct{}, 1)
+	isDone := false
+	attempt := func(ctx context.Context) error {
+		turn <- struct{}{}
+		defer func() { <-turn }()
+		if isDone {
+			return nil
+		}
+		err := f(ctx)
+		isDone = err == nil
+		return err
+	}
+	pauses := syncx.Backoff{First: time.Second, Max: 15 * time.Second}
+	for n, began := 0, time.Now(); ; n++ {
+		err := d.call(ctx, verb, name, bytes, attempt)
+		isFinal := err == nil || d.Bucket == "" || errors.Is(err, ErrRefused) || errors.Is(err, fs.ErrNotExist)
+		if isFinal || time.Since(began) > repeatTimeout {
+			return err
+		}
+		if !syncx.Sleep(ctx, pauses.Delay(n)) {
+			return fmt.Errorf("%w; %w", err, context.Cause(ctx))
+		}
+	}
 }
 
 // call runs f, which transfers the given number of bytes, in a goroutine. After an error, f may

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -32,6 +34,9 @@ func TestParse(t *testing.T) {
 		"s3://b?credentials=role":               "s3://b?credentials=role",
 		"s3://b?credentials=key:hunter2":        "can only be role",
 		"s3://b?credentials=role&profile=p":     "excludes a profile",
+		"s3://b?sse=aws:kms&kms_key=arn:key/1":  "s3://b?kms_key=arn:key/1&sse=aws:kms",
+		"s3://b?sse=AES256&kms_key=k":           "kms_key needs",
+		"s3://b?sse=hunter2":                    "can be AES256",
 		"s3://b?region=":                        "its parameters",
 		"s3://b?region=a&region=b":              "its parameters",
 		"s3://b?endpoint=h:1":                   "write the endpoint",
@@ -86,7 +91,7 @@ func TestDirectoryHasOnlyCompletePrivateFiles(t *testing.T) {
 		}
 		defer upload.Abort(ctx)
 	}
-	if got, err := d.List(ctx, "c"); err != nil || !slices.Equal(got, []Entry{{Name: "whole", Bytes: 700}}) {
+	if got, err := d.List(ctx, "c"); err != nil || len(got) != 1 || got[0].Name != "whole" || got[0].Bytes != 700 {
 		t.Errorf("got %v, %v; want the whole file", got, err)
 	}
 	if err := d.DeleteUploads(ctx, "c", func(name string) bool { return name == "killed" }); err != nil {
@@ -116,24 +121,102 @@ func TestBackupsLeaveRoomForTheMember(t *testing.T) {
 	}
 }
 
-func TestPartsFitS3(t *testing.T) {
-	var parts [][]byte
-	w := partWriter{send: func(part []byte) error {
-		parts = append(parts, slices.Clone(part))
+func TestPartsFitS3AndTheMemory(t *testing.T) {
+	const plenty = 1 << 30
+	for _, x := range []struct {
+		file           int64
+		maxBytes, want int
+	}{{0, plenty, minPartBytes}, {40e9, plenty, minPartBytes}, {1e12, plenty, 200e6}, {1e12, 50e6, 50e6}, {1e12, 1e6, minPartBytes}} {
+		if got := PartBytes(x.file, x.maxBytes); got != x.want {
+			t.Errorf("%+v: got %d", x, got)
+		}
+	}
+	s := new(flakyStore)
+	d := New(Location{Bucket: "b"}, s)
+	data := bytes.Repeat([]byte("abc"), maxParts)
+	if err := d.WriteInParts(t.Context(), "a", 3, content(data)); err != nil || !bytes.Equal(slices.Concat(s.parts...), data) {
+		t.Errorf("got %d parts, %v; want all", len(s.parts), err)
+	}
+	if slices.ContainsFunc(s.parts, func(part []byte) bool { return len(part) != 3 }) {
+		t.Error("the parts are not equal")
+	}
+	if err := d.WriteInParts(t.Context(), "a", 2, content(data)); err == nil || !strings.Contains(err.Error(), "limits.memory") {
+		t.Errorf("got %v, want an error for too many parts", err)
+	}
+}
+
+// flakyStore is a store with one file. It calls fault, unless that is nil, before each part, read and commit.
+type flakyStore struct {
+	Store
+	fault func() error
+	parts [][]byte
+}
+
+func (s *flakyStore) Create(context.Context, string) (Upload, error) { return s, nil }
+
+func (s *flakyStore) Abort(context.Context) error { return nil }
+
+func (s *flakyStore) Commit(context.Context) error {
+	if s.fault == nil {
 		return nil
-	}}
-	data := bytes.Repeat([]byte("abc"), partBytes/3+1)
-	w.Write(data[:5])
-	w.Write(data[5:])
-	if w.flush(); len(parts) != 2 || len(parts[0]) != partBytes || !bytes.Equal(slices.Concat(parts...), data) {
-		t.Errorf("got %d parts, want a whole one and the rest", len(parts))
 	}
-	var sent int64
-	for range 10_000 {
-		sent += int64(partSizeAfter(sent))
+	return s.fault()
+}
+
+func (s *flakyStore) Append(ctx context.Context, part []byte) error {
+	err := s.Commit(ctx)
+	if err == nil {
+		s.parts = append(s.parts, slices.Clone(part))
 	}
-	if sent < 5e12 {
-		t.Errorf("10,000 parts have %d bytes, want 5 TB", sent)
+	return err
+}
+
+func (s *flakyStore) ReadAt(ctx context.Context, _ string, p []byte, offset int64) error {
+	copy(p, slices.Concat(s.parts...)[offset:])
+	return s.Commit(ctx)
+}
+
+func TestTransferRepeatsOnlyItsLastPiece(t *testing.T) {
+	errBusy := errors.New("slow down")
+	for name, x := range map[string]struct {
+		bucket string
+		err    error         // of the faulty call, and of all others until the trouble ends
+		lasts  time.Duration // how long
+		want   error
+	}{
+		"short outage": {"b", errBusy, 4 * time.Minute, nil},
+		"long outage":  {"b", errBusy, time.Hour, errBusy},
+		"late success": {"b", nil, 90 * time.Second, nil},
+		"refusal":      {"b", ErrRefused, time.Second, ErrRefused},
+		"missing file": {"b", fs.ErrNotExist, time.Second, fs.ErrNotExist},
+		"directory":    {"", errBusy, time.Second, errBusy},
+	} {
+		for faultyCall := 1; faultyCall <= 5; faultyCall++ { // three parts, the commit and a read
+			testenv.VirtualTime(t, func(t *testing.T) {
+				var calls int
+				var until time.Time
+				s := &flakyStore{fault: func() error {
+					if calls++; calls == faultyCall {
+						until = time.Now().Add(x.lasts)
+					}
+					if x.err == nil {
+						time.Sleep(time.Until(until))
+					} else if time.Now().Before(until) {
+						return x.err
+					}
+					return nil
+				}}
+				d := New(Location{Bucket: x.bucket}, s)
+				var got []byte
+				err := d.WriteInParts(t.Context(), "a", 2, content([]byte("abcde")))
+				if err == nil {
+					got, err = io.ReadAll(d.File(t.Context(), "a", 5).Stream())
+				}
+				if !errors.Is(err, x.want) || err == nil && string(got) != "abcde" {
+					t.Errorf("%s at call %d: got %q, %v; want the error %v", name, faultyCall, got, err, x.want)
+				}
+			})
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -38,7 +39,8 @@ func (d directory) List(_ context.Context, dir string) ([]Entry, error) {
 			return nil, err
 		}
 		if err == nil && !strings.HasSuffix(e.Name(), uploadSuffix) {
-			entries = append(entries, Entry{Name: e.Name(), Bytes: info.Size(), IsDir: info.IsDir()})
+			tag := strconv.FormatInt(info.ModTime().UnixNano(), 10)
+			entries = append(entries, Entry{Name: e.Name(), Bytes: info.Size(), Tag: tag, IsDir: info.IsDir()})
 		}
 	}
 	return entries, nil

@@ -3,19 +3,30 @@ package destination
 import (
 	"bufio"
 	"context"
+	"fmt"
 	"io"
 )
 
 const (
-	// partBytes is the size of the parts of an upload, and of the reads of a long file.
-	partBytes = 8 << 20
-	// S3 allows 10,000 parts. After maxEqualBytes, each has a thousandth of the size so far, which
-	// suffices for 5 TB. Some stores accept only equal parts.
-	maxEqualBytes = 5000 * partBytes
+	// minPartBytes is the usual size of the parts of an upload, and that of the reads of a long file.
+	minPartBytes = 8 << 20
+	// maxParts is the limit of S3. Some stores accept only equal parts, so they cannot grow as it comes near.
+	maxParts = 10_000
 )
 
+// PartBytes returns the size of the parts for a file of about fileBytes. It leaves room for twice as much, unless
+// a part would then exceed maxBytes.
+func PartBytes(fileBytes int64, maxBytes int) int {
+	return max(int(min(2*fileBytes/maxParts, int64(maxBytes))), minPartBytes)
+}
+
 // Write creates a file with what fill writes. After an error, the file is complete or does not exist.
-func (d *Destination) Write(ctx context.Context, name string, fill func(io.Writer) error) (err error) {
+func (d *Destination) Write(ctx context.Context, name string, fill func(io.Writer) error) error {
+	return d.WriteInParts(ctx, name, minPartBytes, fill)
+}
+
+// WriteInParts is like Write, with parts of the size that PartBytes has returned. It holds one in memory.
+func (d *Destination) WriteInParts(ctx context.Context, name string, partBytes int, fill func(io.Writer) error) (err error) {
 	var upload Upload
 	err = d.call(ctx, "create", name, 0, func(ctx context.Context) (err error) {
 		upload, err = d.store.Create(ctx, name)
@@ -24,14 +35,19 @@ func (d *Destination) Write(ctx context.Context, name string, fill func(io.Write
 	if err != nil {
 		return err
 	}
-	w := &partWriter{send: func(part []byte) error {
-		return d.call(ctx, "write", name, len(part), func(ctx context.Context) error { return upload.Append(ctx, part) })
+	parts := 0
+	w := &partWriter{size: partBytes, send: func(part []byte) error {
+		if parts++; parts > maxParts && d.Bucket != "" {
+			return fmt.Errorf("write %s: it has more than %d parts of %d MiB; raise limits.memory, so that they may be larger",
+				d.Join(name), maxParts, partBytes>>20)
+		}
+		return d.transfer(ctx, "write", name, len(part), func(ctx context.Context) error { return upload.Append(ctx, part) })
 	}}
 	if err = fill(w); err == nil {
 		err = w.flush()
 	}
 	if err == nil {
-		err = d.call(ctx, "complete", name, partBytes, upload.Commit)
+		err = d.transfer(ctx, "complete", name, minPartBytes, upload.Commit)
 	}
 	if err != nil {
 		ctx, done := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
@@ -44,18 +60,21 @@ func (d *Destination) Write(ctx context.Context, name string, fill func(io.Write
 // partWriter cuts a stream into the parts of an upload.
 type partWriter struct {
 	send func(part []byte) error
+	size int
 	part []byte
-	sent int64
 	err  error // after it, part may still be in use
 }
 
 func (w *partWriter) Write(p []byte) (written int, _ error) {
 	for written < len(p) && w.err == nil {
-		size := partSizeAfter(w.sent)
-		n := min(len(p)-written, size-len(w.part))
+		n := min(len(p)-written, w.size-len(w.part))
+		// Most files are small. But if append grew a large part, it would take twice the memory.
+		if len(w.part)+n > minPartBytes/8 && cap(w.part) < w.size {
+			w.part = append(make([]byte, 0, w.size), w.part...)
+		}
 		w.part = append(w.part, p[written:written+n]...)
 		written += n
-		if len(w.part) == size {
+		if len(w.part) == w.size {
 			w.flush()
 		}
 	}
@@ -65,17 +84,9 @@ func (w *partWriter) Write(p []byte) (written int, _ error) {
 func (w *partWriter) flush() error {
 	if w.err == nil && len(w.part) > 0 {
 		w.err = w.send(w.part)
-		w.sent += int64(len(w.part))
 		w.part = w.part[:0]
 	}
 	return w.err
-}
-
-func partSizeAfter(sent int64) int {
-	if sent < maxEqualBytes {
-		return partBytes
-	}
-	return int(sent / 1000)
 }
 
 // File reads a file of a Destination. It keeps no buffer, because a leader opens all files of a chain at once.
@@ -104,8 +115,8 @@ func (f *File) ReadAt(p []byte, offset int64) (n int, _ error) {
 		if at >= f.size {
 			return n, io.EOF
 		}
-		part := make([]byte, min(int64(len(p)-n), partBytes, f.size-at)) // not p, because a call may outlive its timeout
-		err := f.d.call(f.ctx, "read", f.name, len(part), func(ctx context.Context) error {
+		part := make([]byte, min(int64(len(p)-n), minPartBytes, f.size-at)) // not p, because a call may outlive its timeout
+		err := f.d.transfer(f.ctx, "read", f.name, len(part), func(ctx context.Context) error {
 			return f.d.store.ReadAt(ctx, f.name, part, at)
 		})
 		if err != nil {
@@ -118,5 +129,5 @@ func (f *File) ReadAt(p []byte, offset int64) (n int, _ error) {
 
 // Stream returns a reader of the whole file that needs few requests.
 func (f *File) Stream() io.Reader {
-	return bufio.NewReaderSize(io.NewSectionReader(f, 0, f.size), int(min(f.size, partBytes)))
+	return bufio.NewReaderSize(io.NewSectionReader(f, 0, f.size), int(min(f.size, minPartBytes)))
 }

@@ -16,7 +16,15 @@ type Location struct {
 
 	Endpoint, Region, Profile string // of the bucket; "": from the environment
 	Credentials               string // "" or RoleCredentials
+	Encryption                string // by the store: "" for its default, S3Encryption or KMSEncryption
+	KMSKey                    string // only with KMSEncryption; "" for the account's default key
 }
+
+// The values of Location.Encryption, as in the header x-amz-server-side-encryption.
+const (
+	S3Encryption  = "AES256"
+	KMSEncryption = "aws:kms"
+)
 
 // RoleCredentials selects the role of the pod, the task or the machine. Only then is a metadata service asked.
 const RoleCredentials = "role"
@@ -62,7 +70,7 @@ func parseURL(text string) (l Location, _ error) {
 	}
 	l.Bucket = u.Host
 	l.Path = strings.Trim(path.Clean("/"+u.Path), "/")
-	errQuery := errors.New("its parameters can be endpoint, region, profile and credentials, each once and with a value")
+	errQuery := errors.New("its parameters can be endpoint, region, profile, credentials, sse and kms_key, each once and with a value")
 	query, err := url.ParseQuery(u.RawQuery)
 	if err != nil {
 		return l, errQuery
@@ -76,6 +84,9 @@ func parseURL(text string) (l Location, _ error) {
 	}
 	if l.Credentials != "" && (l.Credentials != RoleCredentials || l.Profile != "") {
 		return l, errors.New("its parameter credentials can only be role, and excludes a profile")
+	}
+	if l.Encryption != KMSEncryption && (l.KMSKey != "" || l.Encryption != "" && l.Encryption != S3Encryption) {
+		return l, errors.New("its parameter sse can be AES256 or aws:kms, and kms_key needs the latter")
 	}
 	if l.Endpoint != "" {
 		_, err = ParseEndpoint(l.Endpoint)
@@ -94,7 +105,8 @@ func ParseEndpoint(text string) (*url.URL, error) {
 }
 
 func (l *Location) parameters() map[string]*string {
-	return map[string]*string{"endpoint": &l.Endpoint, "region": &l.Region, "profile": &l.Profile, "credentials": &l.Credentials}
+	return map[string]*string{"endpoint": &l.Endpoint, "region": &l.Region, "profile": &l.Profile, "credentials": &l.Credentials,
+		"sse": &l.Encryption, "kms_key": &l.KMSKey}
 }
 
 // Join returns the location of a file or a directory in l.
