@@ -14,7 +14,8 @@ import (
 // settings to all members. admin.MemberStatus.Backup reports on them. See docs/operate/backup.md.
 type Backup struct {
 	// To is a directory that all voters mount, or s3://BUCKET/PREFIX. S3 needs an import of package
-	// server/s3, which describes its parameters and credentials. If To is "", no backups are made.
+	// server/s3, which describes its parameters and credentials. If To is "", this member makes no backups.
+	// That is a problem in the status of a cluster that has made some, unless "none" has ended them.
 	To    string
 	Every time.Duration // time between two backups; default 15 minutes
 	Full  time.Duration // time between two full backups; the others have only the changes; default 24 hours
@@ -39,7 +40,7 @@ func (b Backup) check() error {
 // open returns nil without a destination. It does not touch it, because one that is down must not
 // keep a member from starting.
 func (b Backup) open(dataDir string) (dest *destination.Destination, _ error) {
-	if b.To == "" {
+	if b.To == "" || b.To == backup.None {
 		return nil, nil
 	}
 	location, err := destination.Parse(b.To)
@@ -56,7 +57,8 @@ func (n *parts) openBackups() error {
 	b := n.cfg.Backup
 	dest, err := b.open(n.cfg.DataDir)
 	policy := backup.Policy{Every: cmp.Or(b.Every, backup.DefaultEvery), Full: cmp.Or(b.Full, backup.DefaultFull),
-		Keep: cmp.Or(b.Keep, backup.DefaultKeep)}
-	n.backups = backup.NewScheduler(member.Backups{Coordinator: n.coord, Self: n.self}, dest, policy, n.log.Named("backup"))
+		Keep: cmp.Or(b.Keep, backup.DefaultKeep), Off: b.To == backup.None}
+	self := member.Backups{Coordinator: n.coord, Self: n.self, Account: &n.budget.Backups}
+	n.backups = backup.NewScheduler(self, dest, policy, n.log.Named("backup"))
 	return err
 }

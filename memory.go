@@ -54,6 +54,7 @@ func shares(b *budget.Budget, l Limits) (fixed, borrowing []share) {
 		{"changes", &b.Changes, 2, 32 << 20},
 		{"polls", &b.Polls, 1, 64 << 20},
 		{"loads", &b.Loads, 2, 64 << 20},
+		{"backups", &b.Backups, 5, 1 << 30},
 		// Strangers can fill these two.
 		{"http_headers", &b.HTTPHeaders.Account, 1, 64 << 20},
 		{"application_requests", &b.ApplicationRequests.Account, 1, budget.MaxApplicationRequests},

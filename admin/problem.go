@@ -6,6 +6,8 @@ type StatusProblem struct {
 	Level string `json:"level"`          // LevelBad, LevelWarning or LevelNotice
 	Text  string `json:"text"`           // begins with a word in lower case, never with an ID
 	Next  string `json:"next,omitempty"` // what to do about it; "" if it ends by itself
+	// IsOfBackups is set for a problem of the scheduled backups, which keeps no member from serving.
+	IsOfBackups bool `json:"of_backups,omitempty"`
 }
 
 // The levels of a StatusProblem, the most urgent first.

@@ -8,6 +8,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/plural"
 )
 
 // The placement does not have the members' free space and clocks. So whoever submits a change asks
@@ -53,7 +54,7 @@ func dryRun(p *membership.Placement, cmd membership.ChangeCommand) membership.Re
 	return r
 }
 
-// observe asks the members, adds the estimates to a plan, and returns the warnings about it.
+// observe asks the members, adds the estimates and their notes to a plan, and returns the warnings about it.
 func (c *local) observe(ctx context.Context, p *membership.Placement, plan *admin.ChangePlan) (out []membership.Warning) {
 	if c.cfg.Inspector == nil || len(p.Base) == 0 {
 		return nil
@@ -62,12 +63,33 @@ func (c *local) observe(ctx context.Context, p *membership.Placement, plan *admi
 	if inventory.Types != nil {
 		Estimate(plan, inventory.Types, inventory.Silent, p)
 	}
+	if why := whyBackupsStop(p, inventory.Members, plan.Target); why != "" {
+		plan.Checks = append(plan.Checks, admin.PlanCheck{Name: "backups", OK: true, Why: why})
+	}
 	for _, x := range plan.Transfers {
 		if i := slices.IndexFunc(inventory.Members, func(m admin.MemberStatus) bool { return m.ID == x.Member }); i >= 0 {
 			out = append(out, checkReceiver(p, inventory.Members[i], x.ReceivesBytes)...)
 		}
 	}
 	return out
+}
+
+// whyBackupsStop returns a note if the cluster makes backups, and members of the target could lead without making
+// them. It is no warning, so that it never delays the replacement of a dead member.
+func whyBackupsStop(p *membership.Placement, members []admin.MemberStatus, target []string) string {
+	isScheduled := p.Delivery.BackupRetention != 0
+	var lacking []string
+	for _, m := range members {
+		isScheduled = isScheduled || m.Backup != nil
+		if m.Reachable && m.Backup == nil && !m.NonVoter && slices.Contains(target, m.ID) {
+			lacking = append(lacking, m.ID)
+		}
+	}
+	if !isScheduled || len(lacking) == 0 {
+		return ""
+	}
+	return "backups stop while a member without backup.to is the leader; give the \"backup\" block of the others to " +
+		plural.List(lacking, ", ")
 }
 
 // checkReceiver returns the warnings about a member of the old or the new ring, which would receive

@@ -53,7 +53,7 @@ func (c *local) plan(ctx context.Context, p *membership.Placement, cmd membershi
 	s := c.Status()
 	x.cmd.Observed = c.observe(ctx, p, &x.plan)
 	x.plan.Raft = planVotes(p, s.Servers, x.target, c.cfg.MaxVoters)
-	x.plan.Checks = planChecks(p, s, x.cmd, x.target)
+	x.plan.Checks = append(planChecks(p, s, x.cmd, x.target), x.plan.Checks...)
 	return x.plan, nil
 }
 

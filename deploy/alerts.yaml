@@ -170,6 +170,12 @@ groups:
         annotations:
           summary: "{{ $labels.job }} cannot save backups, or cannot delete the expired ones"
           runbook: docs/operate/alerts.md#chainmailbackupfails
+      - alert: ChainmailBackupDamaged
+        expr: max by (job) (chainmail_backup_damaged) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "a backup of {{ $labels.job }} was damaged or deleted"
+          runbook: docs/operate/alerts.md#chainmailbackupdamaged
       - alert: ChainmailNoBackups
         expr: group by (job) (chainmail_raft_leader) unless group by (job) (chainmail_backup_interval_seconds)
         for: 1h

@@ -365,6 +365,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'chainmail_raft_leader{job="chainmail", instance="m2"}', values: "0x20 1x70"}
+      - {series: 'chainmail_backup_damaged{job="chainmail", instance="m2"}', values: "0x80 1x10"}
       - {series: 'chainmail_raft_leader{job="other", instance="m1"}', values: "1x90"}
       - {series: 'chainmail_backup_last_success_timestamp_seconds{job="chainmail", instance="m1"}', values: "0+60x20 stale"}
       - {series: 'chainmail_backup_last_success_timestamp_seconds{job="chainmail", instance="m2"}', values: "0+60x20 1200x70"}
@@ -387,6 +388,14 @@ tests:
             exp_annotations:
               summary: "chainmail cannot save backups, or cannot delete the expired ones"
               runbook: docs/operate/alerts.md#chainmailbackupfails
+      - {alertname: ChainmailBackupDamaged, eval_time: 80m}
+      - alertname: ChainmailBackupDamaged
+        eval_time: 82m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chainmail}
+            exp_annotations:
+              summary: "a backup of chainmail was damaged or deleted"
+              runbook: docs/operate/alerts.md#chainmailbackupdamaged
       - {alertname: ChainmailNoBackups, eval_time: 59m}
       - alertname: ChainmailNoBackups
         eval_time: 61m

@@ -60,11 +60,21 @@ func TestConsoleShowsStateAndCause(t *testing.T) {
 	}
 }
 
-func TestConsoleShowsTheAgeOfTheLastBackup(t *testing.T) {
-	backup := `"backup": {"to": "/mnt/backups", "last": "2027-01-01T00:00:00Z", "age_ns": 42e10}, "ring"`
-	answer := strings.Replace(overview("null"), `"ring"`, backup, 1)
-	b := openConsole(t, map[string]func() string{"/v1/overview": func() string { return answer }})
-	b.shows("backup", "Last backup: 7 min ago")
+func TestConsoleShowsTheLastBackup(t *testing.T) {
+	const last = `"backup": {"to": "/mnt/<b>", "last": "2027-01-01T12:00:00Z", "age_ns": 42e10, "bytes": 3e9}, `
+	for backup, wants := range map[string][]string{
+		last:                             {"Last backup: 7 min ago", "2027", "3GB, in /mnt/<b>"},
+		`"backup": {"to": "/mnt/<b>"}, `: {"There is no backup in /mnt/<b>"},
+		"":                               {"No backups are scheduled"},
+	} {
+		t.Run(wants[0], func(t *testing.T) {
+			answer := strings.Replace(overview("null"), `"ring"`, backup+`"ring"`, 1)
+			b := openConsole(t, map[string]func() string{"/v1/overview": func() string { return answer }})
+			for _, want := range wants {
+				b.shows("backup", want)
+			}
+		})
+	}
 }
 
 // A billion bytes are 1 GB, not 1BB.

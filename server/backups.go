@@ -120,7 +120,7 @@ func describeLastBackup(b *admin.BackupStatus) string {
 	case b == nil:
 		return "not scheduled; see docs/operate/backup.md"
 	case b.Last.IsZero():
-		return "none yet, in " + oneLine(b.To)
+		return "none, in " + oneLine(b.To)
 	}
 	return fmt.Sprintf("%s ago, in %s", b.Age.Truncate(time.Second), oneLine(b.To))
 }

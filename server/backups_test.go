@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
+	"chainmail/internal/backup"
 	"chainmail/internal/test/testenv"
 )
 
@@ -148,6 +150,7 @@ func TestEveryMemberReportsFailingBackups(t *testing.T) {
 		s.Restart(leader)
 		time.Sleep(4 * backupInterval)
 		s.expect("status", exitUnhealthy, "the last backup is 1m", "not a directory")
+		s.expect("status --wait-ready", exitOK, "the last backup is 1m")
 		for i := range s.Len() {
 			got := map[string]float64{}
 			for _, m := range s.Node(i).Admin().Metrics() {
@@ -158,6 +161,66 @@ func TestEveryMemberReportsFailingBackups(t *testing.T) {
 				t.Errorf("m%d reports the age %s and failing %v, want a minute and 1", i, age, got["failing"])
 			}
 		}
+	})
+}
+
+func TestDamagedBackupIsReportedAndReplaced(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		s := backingUp(t, 3, dir)
+		s.do("cluster kv put a b")
+		s.awaitBackup()
+		full, _ := filepath.Glob(dir + "/*/*-full.snap")
+		data, _ := os.ReadFile(full[0])
+		copy(data[len(data)/2:], "\xff\xff\xff\xff")
+		// The real time may not have advanced by a tick of the file system.
+		if err := errors.Join(os.WriteFile(full[0], data, 0o600), os.Chtimes(full[0], time.Time{}, time.Now())); err != nil {
+			t.Fatal(err)
+		}
+		s.expect("snapshot verify "+dir, exitFailed, "damaged")
+		s.awaitBackup()
+		s.expect("snapshot verify "+dir, exitOK, "kv")
+
+		time.Sleep(2 * time.Second) // for the others to ask
+		leader := s.leader()
+		s.kill(leader)
+		s.Restart(leader)
+		s.awaitBackup()
+		s.expect("status --wait-ready", exitOK, "a backup was damaged", filepath.Base(full[0]))
+		isSet := func(m admin.Metric) bool { return m.Name == "chainmail_backup_damaged" && m.Value == 1 }
+		if !slices.ContainsFunc(s.Node(0).Admin().Metrics(), isSet) {
+			t.Error("the metric does not show the damage")
+		}
+	})
+}
+
+func TestBackupsNeverEndSilently(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		to := []string{t.TempDir(), ""}
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1, Config: func(i int, c *chainmail.Config) {
+			c.Replicas = 1
+			c.Backup = chainmail.Backup{To: to[i], Every: backupInterval}
+		}})}
+		restart := func(destination string) {
+			to[0] = destination
+			s.Stop(0)
+			s.Restart(0)
+			s.do("cluster status --wait-ready")
+			time.Sleep(2 * time.Second) // for the scheduler to notice that it leads
+		}
+		s.awaitBackup()
+		dir := to[0]
+		restart("")
+		s.expect("status", exitUnhealthy, "backups have stopped", `to = "none"`)
+		restart("none")
+		s.expect("status", exitOK, "not scheduled")
+		restart("")
+		s.expect("status", exitOK, "not scheduled")
+
+		restart(dir)
+		s.Standby(1)
+		s.expect("change plan --add m1 --remove m0", exitOK, "backups stop", "to m1")
+		s.expect("change apply --add m1 --yes", exitOK, "Warning: backups stop")
 	})
 }
 
@@ -213,6 +276,36 @@ func TestBackupsGoOnAfterAnInterruptedRestore(t *testing.T) {
 		s.expect("kv get a", exitOK, "good")
 		s.awaitBackup()
 		s.expect("snapshot verify "+dir, exitOK)
+	})
+}
+
+// The restore is into another cluster, so the one that makes the backups does not know of it.
+func TestRetentionSparesAnOpenBackup(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) {
+			c.Replicas = 1
+			c.Backup = chainmail.Backup{To: dir, Every: backupInterval, Full: backupInterval, Keep: time.Second}
+		}})}
+		s.awaitBackup()
+		for _, isByName := range []bool{false, true} {
+			from := dir
+			if files, _ := filepath.Glob(dir + "/*/*.snap"); isByName {
+				from = files[len(files)-1]
+			}
+			open, err := backup.Open(t.Context(), from, backup.OpenOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.awaitBackup()
+			s.awaitBackup()
+			s.expect("snapshot verify "+open.Path, exitOK)
+			open.Close()
+			s.awaitBackup()
+			if left, _ := filepath.Glob(open.Path + "*"); len(left) > 0 {
+				t.Errorf("%v are left", left)
+			}
+		}
 	})
 }
 

@@ -42,6 +42,9 @@ func statusCmd(c *cli) *cobra.Command {
 		if err := c.Print(s, func(w io.Writer) { statusTable(w, s) }); err != nil {
 			return err
 		}
+		if *wait { // a runbook must get past a ready member while the destination is down
+			s.Problems = slices.DeleteFunc(s.Problems, func(p admin.StatusProblem) bool { return p.IsOfBackups })
+		}
 		return firstProblem(s)
 	})
 	return cmd

@@ -118,7 +118,7 @@ func samplePlacement() *membership.Placement {
 			Fields:  []membership.Field{{Of: membership.OfState, Path: "Mail", Kind: "string"}},
 			Retired: []membership.Field{{Of: membership.OfMessage + "pay", Path: "Note", Kind: "string"}}}},
 		Schemas: map[string]int{"account": 1},
-		Delivery: membership.Delivery{Paused: true, Resumed: 4, ImportsUntil: 5, RaisedFrom: 2, RaisedTo: 4,
+		Delivery: membership.Delivery{Paused: true, Resumed: 4, ImportsUntil: 5, RaisedFrom: 2, RaisedTo: 4, BackupRetention: 6,
 			Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}},
 			Restores:  []membership.RunningRestore{{ID: "r", Types: []string{"account"}, Key: "ada", Began: 18}}}}
 }

@@ -23,6 +23,10 @@ type Delivery struct {
 	// last such span; see Placement.fitsPlan.
 	RaisedFrom uint64 `json:"raised_from,omitempty" since:"4"`
 	RaisedTo   uint64 `json:"raised_to,omitempty" since:"4"`
+
+	// BackupRetention is how long scheduled backups have the data of a deleted key: backup.keep plus backup.full.
+	// It is 0 if none are scheduled, and negative if they are kept forever.
+	BackupRetention time.Duration `json:"backup_retention,omitempty,string" since:"5"`
 }
 
 // RunningSnapshot identifies a snapshot of the keys' states that is being taken for a backup. It
@@ -34,7 +38,8 @@ type RunningSnapshot struct {
 }
 
 // DeliveryCommand pauses or resumes the delivery of durable messages, begins or ends a backup
-// snapshot or a restore, or raises Delivery.ImportsUntil. Exactly one field is set.
+// snapshot or a restore, raises Delivery.ImportsUntil, or sets Delivery.BackupRetention. Exactly one
+// field is set.
 type DeliveryCommand struct {
 	Pause, Resume              bool   `json:",omitempty"` // Resume also ends all restores
 	BeginSnapshot, EndSnapshot string `json:",omitempty"` // RunningSnapshot.ID
@@ -42,6 +47,8 @@ type DeliveryCommand struct {
 
 	BeginRestore *RunningRestore `json:",omitempty" since:"4"`
 	EndRestore   string          `json:",omitempty" since:"4"` // RunningRestore.ID
+
+	BackupRetention *time.Duration `json:",omitempty" since:"5"`
 }
 
 const (
@@ -95,6 +102,8 @@ func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
 		})
 	case c.ImportsUntil > d.ImportsUntil:
 		d.ImportsUntil = c.ImportsUntil
+	case c.BackupRetention != nil && *c.BackupRetention != d.BackupRetention:
+		d.BackupRetention = *c.BackupRetention
 	default:
 		return Result{Code: CodeUnchanged}
 	}

@@ -21,7 +21,9 @@ type Backup struct {
 	Base   uint64 // the Number of its base; 0 for a full backup
 	Began  time.Time
 	Bytes  int64
-	// IsDuringRestore is set if a restore was running or interrupted. The backup may have half of that.
+	Tag    string // see destination.Entry
+	// IsDuringRestore is set if a restore was running or interrupted when it began. Only the trailer tells of
+	// one that began later; see snapshot.End.Restoring.
 	IsDuringRestore bool
 }
 
@@ -68,7 +70,8 @@ type Catalog struct {
 	Dir     string   // the ID of their cluster, or "" if the destination is that directory
 	Backups []Backup // the oldest first
 
-	dest *destination.Destination
+	dest   *destination.Destination
+	leases []destination.Entry
 }
 
 // list returns the backups in dir, and its directories that may have those of clusters.
@@ -81,7 +84,10 @@ func list(ctx context.Context, dest *destination.Destination, dir string) (c *Ca
 	for _, e := range entries {
 		if b, ok := ParseName(e.Name); ok && !e.IsDir {
 			b.Bytes = e.Bytes
+			b.Tag = e.Tag
 			c.Backups = append(c.Backups, b)
+		} else if leasePattern.MatchString(e.Name) {
+			c.leases = append(c.leases, e)
 		} else if e.IsDir && clusterPattern.MatchString(e.Name) {
 			clusters = append(clusters, e.Name)
 		}

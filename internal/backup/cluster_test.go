@@ -7,6 +7,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/backup/destination"
+	"chainmail/internal/budget"
 	"chainmail/internal/peer"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
@@ -37,13 +39,18 @@ type cluster struct {
 	isDeposed bool
 	skew      time.Duration
 	files     map[string][]byte
+	writes    map[string]int // by file, for its tag
+	bytesRead int
 	faults    map[string]func() error // by the method of the store
+	location  destination.Location
+	pages     int // that each save reads before the key
+	handovers int
 }
 
 // withCluster runs f in virtual time, just after the first backup.
 func withCluster(t *testing.T, p Policy, f func(*testing.T, *cluster)) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		c := &cluster{t: t, files: map[string][]byte{}, faults: map[string]func() error{}}
+		c := &cluster{t: t, files: map[string][]byte{}, writes: map[string]int{}, faults: map[string]func() error{}}
 		c.placement = membership.Placement{ClusterID: clusterID, ClusterVersion: upgrade.Supported().Newest, Base: []ring.Member{{ID: "a"}}}
 		c.start(p)
 		defer func() { c.stop() }()
@@ -54,7 +61,7 @@ func withCluster(t *testing.T, p Policy, f func(*testing.T, *cluster)) {
 
 func (c *cluster) start(p Policy) {
 	ctx, cancel := context.WithCancel(c.t.Context())
-	c.scheduler = NewScheduler(c, destination.New(destination.Location{}, memory{c}), p, hclog.NewNullLogger())
+	c.scheduler = NewScheduler(c, destination.New(c.location, memory{c}), p, hclog.NewNullLogger())
 	var running sync.WaitGroup
 	running.Go(func() { c.scheduler.Run(ctx) })
 	c.stop = func() {
@@ -105,6 +112,13 @@ func (c *cluster) expectError(want string) {
 // edit replaces the file of backup i with the result of f, or deletes it if that is nil.
 func (c *cluster) edit(i int, f func([]byte) []byte) {
 	catalog := c.catalog()
+	c.rot(i, f)
+	c.locked(func() { c.writes[catalog.path(catalog.Backups[i])]++ })
+}
+
+// rot is like edit, but keeps the tag of the file.
+func (c *cluster) rot(i int, f func([]byte) []byte) {
+	catalog := c.catalog()
 	name := catalog.path(catalog.Backups[i])
 	c.locked(func() {
 		if c.files[name] = f(c.files[name]); c.files[name] == nil {
@@ -146,12 +160,24 @@ func (c *cluster) Await(context.Context, func(*membership.Placement) bool) error
 
 func (c *cluster) AskOthers(context.Context) []admin.MemberStatus { return nil }
 
+func (c *cluster) TransferLeadership() error {
+	c.locked(func() { c.handovers++ })
+	return nil
+}
+
+func (c *cluster) DataBytes(context.Context) int64 { return 0 }
+
+func (c *cluster) Memory() *budget.Account { return new(budget.Account) }
+
 func (c *cluster) ControlDelivery(_ context.Context, cmd membership.DeliveryCommand) error {
 	c.locked(func() {
 		p := &c.placement
 		p.Version++
 		p.Delivery.Snapshots = slices.DeleteFunc(slices.Clone(p.Delivery.Snapshots),
 			func(s membership.RunningSnapshot) bool { return s.ID == cmd.EndSnapshot })
+		if cmd.BackupRetention != nil {
+			p.Delivery.BackupRetention = *cmd.BackupRetention
+		}
 		if cmd.BeginSnapshot != "" {
 			p.Delivery.Snapshots = append(p.Delivery.Snapshots, membership.RunningSnapshot{ID: cmd.BeginSnapshot, Version: p.Version})
 		}
@@ -159,7 +185,12 @@ func (c *cluster) ControlDelivery(_ context.Context, cmd membership.DeliveryComm
 	return nil
 }
 
-func (c *cluster) ReadChanges(context.Context, snapshot.Query) (page snapshot.Page, _ error) {
+func (c *cluster) ReadChanges(_ context.Context, q snapshot.Query) (page snapshot.Page, _ error) {
+	c.locked(func() { page.More = q.From.Token < uint64(c.pages) })
+	if page.More {
+		page.Next.Token = q.From.Token + 1
+		return page, memory{c}.do("ReadChanges", func() {})
+	}
 	page.Keys = []snapshot.Key{{Type: "kv", Key: "k", Pages: map[string][]byte{"": []byte("value")}}}
 	return page, memory{c}.do("ReadChanges", func() {})
 }
@@ -183,7 +214,8 @@ func (m memory) List(_ context.Context, dir string) (entries []destination.Entry
 	err = m.do("List", func() {
 		for name := range maps.Keys(m.c.files) {
 			if path.Dir(name) == dir {
-				entries = append(entries, destination.Entry{Name: path.Base(name), Bytes: int64(len(m.c.files[name]))})
+				entries = append(entries, destination.Entry{Name: path.Base(name), Bytes: int64(len(m.c.files[name])),
+					Tag: strconv.Itoa(m.c.writes[name])})
 			}
 		}
 	})
@@ -192,7 +224,10 @@ func (m memory) List(_ context.Context, dir string) (entries []destination.Entry
 
 func (m memory) ReadAt(_ context.Context, name string, p []byte, offset int64) error {
 	var data []byte
-	if err := m.do("ReadAt", func() { data = m.c.files[name] }); err != nil {
+	if err := m.do("ReadAt", func() {
+		data = m.c.files[name]
+		m.c.bytesRead += len(p)
+	}); err != nil {
 		return err
 	}
 	if data == nil {
@@ -225,7 +260,10 @@ func (u *memoryUpload) Append(_ context.Context, part []byte) error {
 }
 
 func (u *memoryUpload) Commit(context.Context) error {
-	return u.do("Commit", func() { u.c.files[u.name] = u.data })
+	return u.do("Commit", func() {
+		u.c.files[u.name] = u.data
+		u.c.writes[u.name]++
+	})
 }
 
 func (*memoryUpload) Abort(context.Context) error { return nil }

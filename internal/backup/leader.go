@@ -7,130 +7,172 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/backup/destination"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/upgrade"
 )
 
-var errRestoreBegan = errors.New("a restore has begun during the backup, which starts again")
-
-// leader is a Scheduler during one leadership. Its own fields only save reads of the destination.
+// leader is a Scheduler during one leadership. A later one reads the destination again in place of these fields.
 type leader struct {
 	*Scheduler
-	index    *snapshot.Index // of the last backup in indexed
-	indexed  []Backup        // its chain, with the sizes that the files had
-	verified Backup          // a full backup that is intact, while deletes fail
-	damaged  Backup          // a backup that nothing may be based on
-	reported Backup          // the last backup of the status
+	index   *snapshot.Index // of the backup with the number indexed
+	indexed uint64
+
+	readings map[Backup]reading // nil before the first listing
+	counted  uint64             // backups with a higher number are new, and have not been read back
+	broken   uint64             // no backup up to this number may be extended, because its chain has lost a file
+	reported Backup             // the last backup of the status
+
+	leases    map[destination.Entry]time.Time // when each was first listed
+	expiredAt time.Time                       // since when backups wait for their deletion; zero if none does
 }
 
-// round makes a backup if one is due, and deletes the expired ones. It returns the time until the next.
+// round audits the backups, makes one if that is due, and deletes the expired ones. It returns the time until the next.
 func (l *leader) round(ctx context.Context) (wait time.Duration, _ error) {
-	p, err := l.endSnapshots(ctx)
+	began := time.Now()
+	c, err := l.begin(ctx)
 	if err != nil {
 		return 0, err
+	}
+	// A new leader reads the chain only after the save, or frequent elections would prevent all backups.
+	check := l.audit
+	if len(l.readings) == 0 {
+		check = l.report
+	}
+	check(ctx, c) // the audit below repeats an error
+	// This comes first, because it makes room. But no failure of a delete may prevent a backup.
+	cleanErr := l.dest.DeleteUploads(ctx, c.Dir, isBackup)
+	if l.untilNext(c) == 0 {
+		err = l.save(ctx, c)
+	}
+	l.noteFailureEarly(ctx, err)
+	err = cmp.Or(err, l.audit(ctx, c))
+	l.noteFailureEarly(ctx, err)
+	// This also follows a failed save, so that a shorter Keep helps against a full destination.
+	pruneErr := l.prune(ctx, c, began)
+	return min(l.untilNext(c), auditInterval), cmp.Or(err, pruneErr, cleanErr)
+}
+
+// begin brings the placement up to date, and lists the backups.
+func (l *leader) begin(ctx context.Context) (*Catalog, error) {
+	p, err := l.updatePlacement(ctx)
+	if err != nil {
+		return nil, err
 	}
 	c, _, err := list(ctx, l.dest, p.ClusterID)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	// Such files must not pass for this cluster's, or expire those. A save would raise the version past them.
 	if c.Newest().Number > p.Version {
-		return 0, fmt.Errorf("%s is newer than this cluster, whose data must have been copied or set back; "+
+		return nil, fmt.Errorf("%s is newer than this cluster, whose data must have been copied or set back; "+
 			"change backup.to, or move the backups in %s away", c.Newest().Name(), c.Location())
 	}
-	chain := l.newestChain(c)
-	var last Backup
-	if len(chain) > 0 {
-		last = chain[len(chain)-1]
-	}
-	saveErr := l.report(ctx, c, last)
-	// This comes first, because it makes room. But no failure of a delete may prevent a backup.
-	cleanErr := l.dest.DeleteUploads(ctx, c.Dir, isBackup)
-	if last != c.Newest() || timeLeft(l.policy.Every, last, l.member.Now()) == 0 {
-		saveErr = l.save(ctx, c, chain)
-	}
-	if saveErr != nil && ctx.Err() == nil {
-		l.noteFailure(saveErr.Error()) // what follows may take long
-	}
-	// This also follows a failed save, so that a shorter Keep helps against a full destination.
-	pruneErr := l.prune(ctx, c)
-	return timeLeft(l.policy.Every, c.Newest(), l.member.Now()), cmp.Or(saveErr, pruneErr, cleanErr)
-}
-
-// report shows b as the last backup, unless only this member can read it. b is zero if there is none.
-func (l *leader) report(ctx context.Context, c *Catalog, b Backup) error {
-	if b != l.reported && b.Number != 0 {
-		if err := l.checkShared(ctx, c, b); err != nil {
-			return err
+	if l.readings == nil {
+		l.readings = map[Backup]reading{}
+		l.counted = c.Newest().Number
+		if l.knownStatus().Broken {
+			l.broken = c.Newest().Number
 		}
 	}
-	l.reported = b
-	l.noteLast(b.Began)
-	return nil
+	return c, nil
 }
 
-// newestChain returns the chain of the newest backup that is not known to be useless, or nil.
-func (l *leader) newestChain(c *Catalog) []Backup {
-	for _, b := range slices.Backward(c.Backups) {
-		if chain, err := c.Chain(b); err == nil && !slices.Contains(chain, l.damaged) {
-			return chain
-		}
+// relist replaces the content of c with a new listing.
+func (l *leader) relist(ctx context.Context, c *Catalog) error {
+	now, _, err := list(ctx, l.dest, c.Dir)
+	if err == nil {
+		*c = *now
 	}
-	return nil
+	return err
 }
 
-// save makes a backup, and adds it to c. It is based on the end of chain, if that is possible.
-func (l *leader) save(ctx context.Context, c *Catalog, chain []Backup) error {
+// noteFailureEarly shows an error before the round ends, which may take long.
+func (l *leader) noteFailureEarly(ctx context.Context, err error) {
+	if err != nil && ctx.Err() == nil {
+		l.noteFailure(err.Error())
+	}
+}
+
+// untilNext returns the time until the next backup is due.
+func (l *leader) untilNext(c *Catalog) time.Duration {
+	if c.Newest().Number <= l.broken {
+		return 0
+	}
+	return timeLeft(l.policy.Every, c.Newest(), l.member.Now())
+}
+
+// save makes a backup, and lists c again. It is based on the newest one, if that is possible.
+func (l *leader) save(ctx context.Context, c *Catalog) error {
 	// A full backup follows any loss. It costs more than one on what is left, but that may be damaged too.
-	if !l.policy.mayExtend(chain, l.member.Now()) || chain[len(chain)-1] != c.Newest() {
+	chain, _ := l.intactChain(c, c.Newest())
+	if c.Newest().Number <= l.broken || !l.policy.mayExtend(chain, l.member.Now()) {
 		chain = nil
 	}
 	saver, err := l.newSaver(ctx, c, chain)
 	if err != nil {
 		return err
 	}
-	if saver.Head.Base == nil {
-		chain = nil
-	}
-	defer l.endSnapshots(ctx) // otherwise the next round does, or the next leader
+	saver.Progress = l.auditMeanwhile(ctx, *c)
+	partBytes, release := l.reservePart(ctx)
+	defer release()
+	defer l.updatePlacement(ctx) // ends the snapshot; otherwise the next round does, or the next leader
 	b := Backup{Began: saver.Head.Began.Truncate(time.Second), IsDuringRestore: snapshot.IsRestoring(l.member.Placement())}
-	if chain != nil {
+	if saver.Head.Base != nil {
 		b.Base = c.Newest().Number
 	}
 	if b.Number, err = l.beginSnapshot(ctx); err != nil {
 		return err
 	}
 	var index *snapshot.Index
-	err = l.dest.Write(ctx, c.path(b), func(w io.Writer) (err error) {
-		if index, err = saver.Save(ctx, l.member, b.Number, w); err != nil {
-			return err
-		}
-		// The name is given already. A pause that has ended may have been that of a restore.
-		if p := l.member.Placement(); !b.IsDuringRestore && (snapshot.IsRestoring(p) || p.Delivery.Resumed > b.Number) {
-			return errRestoreBegan
-		}
-		return nil
+	err = l.dest.WriteInParts(ctx, c.path(b), partBytes, func(w io.Writer) (err error) {
+		index, err = saver.Save(ctx, l.member, b.Number, w)
+		return err
 	})
-	if chain != nil && IsUnusable(err) { // before upgrade.BucketDigests, a save reads its base
-		l.damaged = c.Newest()
+	readsBase := b.Base != 0 && saver.Head.ClusterVersion < upgrade.BucketDigests
+	if readsBase && IsUnusable(err) {
+		l.noteDamage(c, err)
 	}
 	if err != nil {
 		return err
 	}
-	b.Bytes = index.Bytes
-	c.Backups = append(c.Backups, b)
 	l.index = index
-	l.indexed = append(chain, b)
-	if err := l.report(ctx, c, b); err != nil {
+	l.indexed = b.Number
+	l.log.Info("backup saved", "file", c.path(b), "bytes", index.Bytes, "elapsed", l.member.Now().Sub(saver.Head.Began))
+	if err := l.relist(ctx, c); err != nil {
 		return err
 	}
-	l.noteFailure("")
-	l.log.Info("backup saved", "file", c.path(b), "bytes", b.Bytes, "elapsed", l.member.Now().Sub(saver.Head.Began))
-	return nil
+	_, err = c.Named(b.Name())
+	return err
+}
+
+// auditMeanwhile returns a snapshot.Saver.Progress that goes on with the audits, because a save may take hours.
+func (l *leader) auditMeanwhile(ctx context.Context, c Catalog) func(keys, percent int) {
+	audited := time.Now()
+	return func(int, int) {
+		if time.Since(audited) < auditInterval {
+			return
+		}
+		if l.relist(ctx, &c) == nil {
+			l.audit(ctx, &c) // the audit after the save repeats an error
+		}
+		audited = time.Now()
+	}
+}
+
+// reservePart returns the size of the parts of the next upload, and charges one to the member's memory.
+func (l *leader) reservePart(ctx context.Context) (bytes int, release func()) {
+	var fileBytes int64
+	if l.dest.Bucket != "" { // a directory takes any number of parts
+		fileBytes = l.member.DataBytes(ctx)
+	}
+	memory := l.member.Memory()
+	bytes = destination.PartBytes(fileBytes, memory.Limit())
+	memory.Charge(bytes)
+	return bytes, func() { memory.Release(bytes) }
 }
 
 // newSaver returns a saver of what has changed since chain. It saves all keys if chain is of no use.
@@ -154,7 +196,7 @@ func (l *leader) indexOf(ctx context.Context, c *Catalog, chain []Backup) (index
 	switch {
 	case len(chain) == 0:
 		return nil, nil
-	case slices.Equal(chain, l.indexed) && l.index.PageVersion() >= upgrade.BucketDigests: // before, it needs the files
+	case chain[len(chain)-1].Number == l.indexed && l.index.PageVersion() >= upgrade.BucketDigests: // before, it needs the files
 		return l.index, nil
 	}
 	in, err := snapshot.OpenIn(catalogDir{ctx, c}, chain[len(chain)-1].Name())
@@ -162,7 +204,7 @@ func (l *leader) indexOf(ctx context.Context, c *Catalog, chain []Backup) (index
 		index, err = in.Index()
 	}
 	if IsUnusable(err) {
-		l.log.Warn("the last backup cannot be read, so the next is a full one", "error", err)
+		l.noteDamage(c, err)
 		return nil, nil
 	}
 	return index, err
@@ -181,42 +223,4 @@ func (l *leader) beginSnapshot(ctx context.Context) (uint64, error) {
 		return 0, errors.New("the snapshot was ended as soon as it began")
 	}
 	return running.Version, nil
-}
-
-// prune deletes the expired backups, after it has read a newer one to its end.
-func (l *leader) prune(ctx context.Context, c *Catalog) error {
-	expired, successor := l.policy.expired(c.Backups)
-	if len(expired) == 0 {
-		return nil
-	}
-	if err := l.verify(ctx, c, successor); err != nil {
-		return fmt.Errorf("expired backups are kept, because %s cannot be verified: %w", successor.Name(), err)
-	}
-	// A restore may have begun since the newest backup, above all during that read, and may need an expired one.
-	if snapshot.IsRestoring(l.member.Placement()) {
-		return nil
-	}
-	// The newest go first, so that an interruption leaves no backup without its base.
-	for _, b := range slices.Backward(expired) {
-		if err := l.dest.Delete(ctx, c.path(b)); err != nil {
-			return err
-		}
-	}
-	l.verified = Backup{}
-	l.log.Info("expired backups deleted", "files", len(expired))
-	return nil
-}
-
-func (l *leader) verify(ctx context.Context, c *Catalog, b Backup) error {
-	if b == l.verified {
-		return nil
-	}
-	err := snapshot.Check(c.File(ctx, b).Stream(), b.Bytes)
-	switch {
-	case err == nil:
-		l.verified = b
-	case IsUnusable(err):
-		l.damaged = b
-	}
-	return err
 }

@@ -32,7 +32,10 @@ func lease(ctx context.Context, dir destination.Location, b Backup) (release fun
 	if err != nil {
 		return nil
 	}
-	ctx = context.WithoutCancel(ctx) // it may end when Open returns
+	return keepLease(context.WithoutCancel(ctx), dest, b) // ctx may end when Open returns
+}
+
+func keepLease(ctx context.Context, dest *destination.Destination, b Backup) (release func()) {
 	name := b.Name() + "." + rand.Text() + ".lease"
 	renew := func() {
 		ctx, done := context.WithTimeout(ctx, leaseTimeout)

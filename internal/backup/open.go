@@ -94,7 +94,8 @@ func (s *Snapshot) openFile(ctx context.Context, o OpenOptions) (err error) {
 	if !o.AsOf.IsZero() {
 		return fmt.Errorf("%w, but %s is no directory", ErrOneFile, s.Path)
 	}
-	if b, ok := ParseName(filepath.Base(s.Path)); ok {
+	_, err = os.Stat(s.Path) // a lease would create the directory of a mistyped path
+	if b, ok := ParseName(filepath.Base(s.Path)); ok && err == nil {
 		s.release = lease(ctx, destination.Location{Path: filepath.Dir(s.Path)}, b)
 	}
 	s.Chain, err = snapshot.Open(s.Path)

@@ -23,6 +23,21 @@ type Policy struct {
 	Every time.Duration // between the beginnings of two backups
 	Full  time.Duration // the same for full ones
 	Keep  time.Duration // negative: forever
+	Off   bool          // a member without a destination ends the cluster's schedule; see None
+}
+
+// None is the destination with which an operator ends backups on purpose.
+const None = "none"
+
+// retention returns the value for membership.Delivery.BackupRetention.
+func (p Policy) retention() time.Duration {
+	switch {
+	case p.Off:
+		return 0
+	case p.Keep < 0 || p.Keep+p.Full < 0: // the sum may overflow
+		return -1
+	}
+	return p.Keep + p.Full
 }
 
 // timeLeft returns how much remains of a period that began with b. Nothing remains if b is from the
@@ -45,10 +60,6 @@ func (p Policy) mayExtend(chain []Backup, now time.Time) bool {
 // Ages count from the newest backup, and a gap between two counts for little more than Full. So neither
 // a jump of the clock nor a long outage expires the history at once.
 func (p Policy) expired(all []Backup) (expired []Backup, successor Backup) {
-	// However long a restore stays unfinished, the backup that it needs must remain.
-	if len(all) > 0 && all[len(all)-1].IsDuringRestore {
-		return nil, successor
-	}
 	var age time.Duration
 	var oldestBase uint64 // that a kept backup needs
 	for i, b := range slices.Backward(all) {

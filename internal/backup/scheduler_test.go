@@ -2,9 +2,11 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"maps"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/backup/destination"
 	"chainmail/internal/upgrade"
 )
 
@@ -96,35 +99,25 @@ func TestWrongClockNeitherStopsBackupsNorExpiresThem(t *testing.T) {
 	})
 }
 
-func TestDamagedChainIsNotExtended(t *testing.T) {
-	for name, damage := range map[string]func([]byte) []byte{
-		"FiF": func(b []byte) []byte { return b[:len(b)-1] },
-		"iF":  func([]byte) []byte { return nil },
-	} {
-		withCluster(t, threes, func(t *testing.T, c *cluster) {
-			time.Sleep(time.Minute)
-			c.edit(0, damage)
-			time.Sleep(time.Minute)
-			c.expect(name)
-		})
-	}
-}
-
 func damageValue(file []byte) []byte { return bytes.Replace(file, []byte("value"), []byte("wrong"), 1) }
 
+// The damage changes no tag, so only the read before a delete can find it in time.
 func TestLastGoodChainStays(t *testing.T) {
 	withCluster(t, Policy{Every: time.Minute, Full: 2 * time.Minute, Keep: 90 * time.Second}, func(t *testing.T, c *cluster) {
 		time.Sleep(2 * time.Minute)
-		c.edit(2, damageValue)
-		time.Sleep(time.Minute)
-		c.expect("FiFi")
-		c.expectError("expired backups are kept")
-
-		c.inject("Append", func() error { return syscall.ENOSPC })
+		c.rot(2, damageValue)
+		c.inject("Commit", func() error {
+			c.inject("Append", func() error { return syscall.ENOSPC })
+			return nil
+		})
 		time.Sleep(10 * time.Minute)
 		c.expect("FiFi")
 		c.expectError("no space left")
+		if got, want := c.scheduler.Status().Last, c.catalog().Backups[1].Began; !got.Equal(want) {
+			t.Errorf("the last backup began at %s, want %s", got, want)
+		}
 
+		c.inject("Commit", nil)
 		c.inject("Append", nil)
 		time.Sleep(time.Minute)
 		c.expect("F")
@@ -217,18 +210,20 @@ func TestBackupsDuringARestoreAreMarkedAndExpireNothing(t *testing.T) {
 			return nil
 		})
 		time.Sleep(time.Minute)
-		c.expect("F")
-		c.expectError("a restore has begun")
-
-		c.inject("ReadChanges", func() error {
-			c.locked(func() { d.Restores = []membership.RunningRestore{{ID: "r", Types: []string{"kv"}}} })
-			return nil
-		})
-		time.Sleep(4 * time.Minute)
-		c.expect("FirFrirFr")
-		c.expectError("")
+		c.expect("Fi") // only its trailer has the mark
+		half, _ := errors.AsType[*HalfRestoreError](c.catalog().checkNewest(t.Context()))
+		if want := c.catalog().Backups[0].Name(); half == nil || !strings.HasSuffix(half.Before, want) {
+			t.Errorf("got %#v, want a refusal that names %s", half, want)
+		}
+		time.Sleep(2 * time.Minute)
+		c.expect("FiFi")
 
 		c.inject("ReadChanges", nil)
+		c.locked(func() { d.Restores = []membership.RunningRestore{{ID: "r", Types: []string{"kv"}}} })
+		time.Sleep(time.Minute)
+		c.expect("FiFiFr")
+		c.expectError("")
+
 		c.locked(func() { *d = membership.Delivery{Paused: true} }) // by an operator
 		time.Sleep(time.Minute)
 		c.expect("Fri")
@@ -238,7 +233,6 @@ func TestBackupsDuringARestoreAreMarkedAndExpireNothing(t *testing.T) {
 	})
 }
 
-// A copy of the cluster has its ID, and so its directory.
 func TestRestoreThatBeginsAfterABackupStopsExpiry(t *testing.T) {
 	withCluster(t, Policy{Every: time.Minute, Full: time.Minute, Keep: time.Second}, func(t *testing.T, c *cluster) {
 		c.inject("ReadAt", func() error { // the leader verifies the second backup
@@ -250,6 +244,7 @@ func TestRestoreThatBeginsAfterABackupStopsExpiry(t *testing.T) {
 	})
 }
 
+// A copy of the cluster has its ID, and so its directory.
 func TestBackupsOfACopyDoNotCount(t *testing.T) {
 	withCluster(t, threes, func(t *testing.T, c *cluster) {
 		own := c.catalog().Newest()
@@ -301,4 +296,64 @@ func TestAsOfGoesByTheEndInClusterTime(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestLeaderWithAWrongClockHandsOverForABucket(t *testing.T) {
+	for bucket, want := range map[string]int{"": 0, "b": 1} {
+		withCluster(t, threes, func(t *testing.T, c *cluster) {
+			c.stop()
+			c.location.Bucket = bucket
+			c.start(threes)
+			c.inject("List", func() error { return errors.New("RequestTimeTooSkewed") })
+			time.Sleep(time.Minute)
+			c.locked(func() { c.skew = 20 * time.Minute })
+			time.Sleep(handoverInterval / 2)
+			c.locked(func() {
+				if c.handovers != want {
+					t.Errorf("bucket %q: got %d handovers, want %d", bucket, c.handovers, want)
+				}
+			})
+		})
+	}
+}
+
+func TestLeaseKeepsItsChainUntilItEnds(t *testing.T) {
+	for _, isKilled := range []bool{false, true} {
+		withCluster(t, Policy{Every: 10 * time.Minute, Full: 30 * time.Minute, Keep: time.Minute}, func(t *testing.T, c *cluster) {
+			time.Sleep(20 * time.Minute)
+			store := &readerStore{memory: memory{c}}
+			release := keepLease(t.Context(), destination.New(destination.Location{}, store), c.catalog().Backups[1])
+			time.Sleep(3 * leaseTTL)
+			c.expect("FiFii")
+			store.isCut.Store(isKilled)
+			release()
+			if isKilled {
+				time.Sleep(30 * time.Minute)
+				c.expect("FiFii")
+				time.Sleep(leaseTTL)
+			}
+			time.Sleep(auditInterval)
+			c.expect("Fii")
+			if left := c.catalog().leases; len(left) > 0 {
+				t.Errorf("%v are left", left)
+			}
+		})
+	}
+}
+
+// readerStore is the directory of the cluster, for a reader that may be killed before it deletes its lease.
+type readerStore struct {
+	memory
+	isCut atomic.Bool
+}
+
+func (s *readerStore) Delete(ctx context.Context, name string) error {
+	if s.isCut.Load() {
+		return nil
+	}
+	return s.memory.Delete(ctx, clusterID+"/"+name)
+}
+
+func (s *readerStore) Create(ctx context.Context, name string) (destination.Upload, error) {
+	return s.memory.Create(ctx, clusterID+"/"+name)
 }

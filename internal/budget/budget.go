@@ -28,6 +28,7 @@ type Budget struct {
 	Changes     Account // recent commits, for the watchers of prefixes
 	Polls       Account // states and recent entries, for the followers of keys
 	Listings    Account // the pages of keys that are being gathered
+	Backups     Account // the part of a scheduled backup that is being uploaded
 
 	ClientRequests Account  // from their first byte until they have run
 	ClientAnswers  Account  // until they are sent

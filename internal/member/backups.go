@@ -8,6 +8,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/actors/due"
+	"chainmail/internal/budget"
 	"chainmail/internal/peer"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/status"
@@ -23,7 +24,8 @@ const (
 // Backups is a member as a backup.Member.
 type Backups struct {
 	*coordinator.Coordinator
-	Self *Self
+	Self    *Self
+	Account *budget.Account // for Memory
 }
 
 // ID returns the ID of this member.
@@ -58,6 +60,17 @@ func (b Backups) ControlDelivery(ctx context.Context, cmd membership.DeliveryCom
 
 // Now returns the cluster time.
 func (b Backups) Now() time.Time { return due.Wall(b.Self.Clock.Wall()).Time() }
+
+// Memory returns b.Account.
+func (b Backups) Memory() *budget.Account { return b.Account }
+
+// DataBytes estimates the size of all keys that are not pinned.
+func (b Backups) DataBytes(ctx context.Context) (bytes int64) {
+	for _, t := range b.Self.Reporter.Inspect(ctx, b.Placement()).Types {
+		bytes += t.Bytes
+	}
+	return bytes
+}
 
 // AskOthers returns the status of the leader, or on the leader that of all members.
 func (b Backups) AskOthers(ctx context.Context) []admin.MemberStatus {

@@ -10,20 +10,17 @@ import (
 )
 
 // Check verifies all checksums of one file with the given size. It needs no base, and decodes no key.
-func Check(file io.Reader, size int64) error {
+func Check(file io.Reader, size int64) (info Info, err error) {
 	in := &blocks{from: file, size: size, sum: sha256.New()}
-	if _, err := readHead(in); err != nil {
-		return err
-	}
-	for {
-		kind, b, err := in.next()
-		if kind == endKind {
-			_, err = parseEnd(b, in)
-		}
-		if kind == endKind || err != nil {
-			return err
+	info.Bytes = size
+	info.Head, err = readHead(in)
+	for kind := byte(headKind); err == nil && kind != endKind; {
+		var b []byte
+		if kind, b, err = in.next(); kind == endKind {
+			info.End, err = parseEnd(b, in)
 		}
 	}
+	return info, err
 }
 
 // reader reads the keys of one file in order, and verifies the file. It holds one block, and decodes one key

@@ -101,7 +101,10 @@ func TestGolden(t *testing.T) {
 // A file that ends too early, or in which one bit has changed, is refused wherever that is.
 func TestDamage(t *testing.T) {
 	open := func(b []byte) error { _, _, err := read(b); return err }
-	check := func(b []byte) error { return Check(bytes.NewReader(b), int64(len(b))) }
+	check := func(b []byte) error {
+		_, err := Check(bytes.NewReader(b), int64(len(b)))
+		return err
+	}
 	for _, version := range []int{1, upgrade.BucketDigests, upgrade.PartialBuckets} {
 		whole := write(t, Head{ID: "id", Began: began, ClusterVersion: version}, sample...)
 		testDamage(t, whole, open)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"chainmail/admin"
+	"chainmail/internal/plural"
 )
 
 // Backups are overdue after maxBackupIntervals, as for the alert, but not before minBackupOverdue,
@@ -15,13 +16,50 @@ const (
 	minBackupOverdue   = time.Minute
 )
 
-// addBackups adds that scheduled backups are overdue, fail, or depend on who is the leader.
+const alertsPage = "see docs/operate/alerts.md#chainmailbackup"
+
+// addBackups adds the problems of scheduled backups.
 func (l *problemList) addBackups(f facts) {
-	b := f.Backup
-	if b == nil {
+	var own problemList
+	own.addSchedule(f)
+	if f.Backup != nil {
+		own.addLastBackup(f.Backup)
+	}
+	for _, p := range own {
+		p.IsOfBackups = true
+		*l = append(*l, p)
+	}
+}
+
+// addSchedule adds that backups have stopped, or depend on who is the leader.
+func (l *problemList) addSchedule(f facts) {
+	if f.Backup == nil && f.placement.Delivery.BackupRetention == 0 {
 		return
 	}
-	const next = "see docs/operate/alerts.md#chainmailbackupoverdue"
+	var lacking []string
+	for _, m := range f.activity.Members {
+		if m.Reachable && m.Role == "voter" && m.Backup == nil {
+			lacking = append(lacking, m.ID)
+		}
+	}
+	const next = `give all members the same "backup" block, and restart them; to end backups, give them backup { to = "none" }`
+	switch {
+	case slices.Contains(lacking, f.Leader):
+		l.add(levelWarning, "backups have stopped: the leader "+f.Leader+" has no backup.to", next)
+	case len(lacking) > 0:
+		l.add(levelNotice, "some voters have no backup.to, so backups stop while one of them is the leader: "+
+			plural.List(lacking, ", "), next)
+	}
+}
+
+// addLastBackup adds that backups are damaged, are overdue, or fail.
+func (l *problemList) addLastBackup(b *admin.BackupStatus) {
+	switch {
+	case b.Broken:
+		l.add(levelWarning, "a backup is damaged or missing, and no new one has followed yet: "+b.Damage, alertsPage+"damaged")
+	case b.Damage != "":
+		l.add(levelNotice, "a backup was damaged or missing, so a new chain has begun: "+b.Damage, alertsPage+"damaged")
+	}
 	why := ""
 	if b.Error != "" {
 		why = ": " + b.Error
@@ -29,15 +67,10 @@ func (l *problemList) addBackups(f facts) {
 	isOverdue := b.Age > max(maxBackupIntervals*b.Every, minBackupOverdue)
 	switch {
 	case isOverdue && b.Last.IsZero():
-		l.add(levelWarning, "there is no backup"+why, next)
+		l.add(levelWarning, "there is no backup"+why, alertsPage+"overdue")
 	case isOverdue:
-		l.add(levelWarning, fmt.Sprintf("the last backup is %s old%s", b.Age.Round(time.Second), why), next)
+		l.add(levelWarning, fmt.Sprintf("the last backup is %s old%s", b.Age.Round(time.Second), why), alertsPage+"overdue")
 	case b.Error != "":
-		l.add(levelNotice, "the last attempt to back up has failed"+why, "see docs/operate/alerts.md#chainmailbackupfails")
-	}
-	makesNone := func(m admin.MemberStatus) bool { return m.Reachable && m.Role == "voter" && m.Backup == nil }
-	if slices.ContainsFunc(f.activity.Members, makesNone) {
-		l.add(levelNotice, "some voters have no backup.to, so backups stop while one of them is the leader",
-			"give all members the same block backup")
+		l.add(levelNotice, "the last attempt to back up has failed"+why, alertsPage+"fails")
 	}
 }

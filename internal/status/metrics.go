@@ -118,9 +118,11 @@ var (
 	metricSaving = gauge("memory_saving",
 		"Backpressure for lack of memory: 0 none, 1 new calls are refused, 2 also copies of gained ranges wait.")
 	metricLastBackup = gauge("backup_last_success_timestamp_seconds",
-		"When the newest complete backup began, as Unix time; 0 if there is none. Only with backup.to.")
+		"When the newest good backup began, as Unix time; 0 if there is none. Only with backup.to.")
 	metricBackupInterval = gauge("backup_interval_seconds", "The setting backup.every. Only with backup.to.")
 	metricBackupFailing  = gauge("backup_failing", "1 if the last attempt to save or delete a backup has failed. Only with backup.to.")
+	metricBackupDamaged  = gauge("backup_damaged",
+		"1 if a file of the newest chain was found damaged or deleted in the last day, or no good backup has followed. Only with backup.to.")
 )
 
 // scrapeTimeout bounds how long a scrape waits for the engine.
@@ -160,6 +162,7 @@ func (r *Reporter) Metrics() (out []admin.Metric) {
 		put(metricLastBackup, float64(max(b.Last.Unix(), 0)))
 		put(metricBackupInterval, b.Every.Seconds())
 		put(metricBackupFailing, boolValue(b.Error != ""))
+		put(metricBackupDamaged, boolValue(b.Damage != ""))
 	}
 	for _, m := range r.Caller.Measures.Read() {
 		for outcome, n := range m.Outcomes {

@@ -67,6 +67,12 @@ func TestEachProblemIsListedOnceWithItsRemedy(t *testing.T) {
 			f.Backup = &admin.BackupStatus{}
 			f.activity.Members[1].Role = "voter"
 		}},
+		{"warning: backups have stopped: the leader a", func(f *facts) {
+			f.placement.Delivery.BackupRetention = -1
+			f.activity.Members[0].Role = "voter"
+		}},
+		{"warning: a backup is damaged", func(f *facts) { f.Backup = &admin.BackupStatus{Damage: "x", Broken: true} }},
+		{"notice: a backup was damaged", func(f *facts) { f.Backup = &admin.BackupStatus{Damage: "x"} }},
 		{"notice: automatic removals are suspended", func(f *facts) { f.placement.RemovalsSuspended = true }},
 		{"notice: another cluster answers", func(f *facts) { f.Conflicts = []admin.Conflict{{ClusterID: "2"}} }},
 		{"notice: 2 calls failed in the last minute", func(f *facts) { f.activity.Load = []admin.CallInterval{{Failed: 2}} }},
@@ -165,7 +171,7 @@ func TestAdviceFitsTheOtherProblems(t *testing.T) {
 			withReplicas(f, 3)
 			f.Down = []string{"b"}
 		}},
-		{"a standby fits", "apply --replace b=d}", "NEW", withStandby(func(*facts) {})},
+		{"a standby fits", "apply --replace b=d false}", "NEW", withStandby(func(*facts) {})},
 		{"one standby fits two", "--replace b=d --remove c --add NEW", "c=d", withStandby(func(f *facts) { f.Down = []string{"b", "c"} })},
 		{"the standby is down", "--remove b", "--replace", withStandby(func(f *facts) { f.placement.Members[3].Down = true })},
 		{"the standby has another zone", "--remove b", "--replace", withStandby(func(f *facts) { f.placement.Members[3].Zone = "z" })},
@@ -181,7 +187,7 @@ func TestAdviceFitsTheOtherProblems(t *testing.T) {
 			f.placement.Target = append(f.placement.Target, ring.Member{ID: "d"})
 			f.Down, f.Running = []string{"d"}, &membership.Change{Add: []string{"d"}}
 		}},
-		{"a joiner without copies is down too", "declare-lost b}", "declare-lost b d", func(f *facts) {
+		{"a joiner without copies is down too", "declare-lost b false}", "declare-lost b d", func(f *facts) {
 			f.Down, f.StoreMissing = []string{"b", "d"}, []string{"b"}
 			f.placement.Members[1].Down, f.placement.Members[3].Down = true, true
 		}},

@@ -99,3 +99,7 @@ const PartialBuckets = 5
 // RateDebts is the cluster version from which answers report how far a member is ahead of the rate limit,
 // and offers announce their sizes. An older member could not decode them.
 const RateDebts = 5
+
+// BackupSchedule is the cluster version from which the placement records that backups are scheduled. An older
+// member would not apply that command.
+const BackupSchedule = 5

@@ -14,7 +14,7 @@ export function ClusterPage({ overview, isStale, isGone }) {
   return html`
     ${!isStale && html`<${Health} ...${overview.health}>
       <${OtherProblems} problems=${overview.status.problems?.slice(1) ?? []} />
-      <${LastBackup} backup=${overview.status.backup} />
+      ${overview.status.cluster_id && html`<${LastBackup} backup=${overview.status.backup} />`}
     <//>`}
     ${!isGone && overview.change && html`<${Change} change=${overview.change} mayChange=${mayChange} />`}
     ${!isGone && html`<${Endings} key=${overview.status.cluster_id} overview=${overview} />`}
@@ -56,10 +56,17 @@ const OtherProblems = ({ problems }) => problems.length > 0 && html`<details cla
   </li>`)}</ul>
 </details>`;
 
-/** @param {{backup?: {to: string, last?: string, age_ns: number}}} props */
-const LastBackup = ({ backup }) => backup && html`<p id="backup" class="next" title=${backup.to}>
-  Last backup: ${backup.last ? duration(Math.max(backup.age_ns, 1e9)) + " ago" : "none yet"}
-</p>`;
+/** @param {{backup?: {to: string, last?: string, age_ns: number, bytes?: number}}} props */
+function LastBackup({ backup }) {
+  if (!backup) return html`<p id="backup" class="next">No backups are scheduled.</p>`;
+  if (!backup.last) return html`<p id="backup" class="next" data-level="warning">
+    <span class="status">There is no backup in ${backup.to}</span>
+  </p>`;
+  const size = backup.bytes ? `, ${bytes(backup.bytes)}` : ""; // an older leader does not tell
+  return html`<p id="backup" class="next">
+    Last backup: ${duration(Math.max(backup.age_ns, 1e9))} ago (<${Time} at=${backup.last} />)${size}, in ${backup.to}
+  </p>`;
+}
 
 // colorOf returns the attributes that give an element the color of a member. That depends only on its
 // ID. IDs with consecutive numbers are 55/144 of the range of hues apart, so that any few of them differ much.

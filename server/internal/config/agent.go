@@ -253,7 +253,7 @@ func (p *parser) backup(f *Backup) chainmail.Backup {
 	switch {
 	case p.err != nil:
 	case b.Every == 0 || b.Full == 0:
-		p.err = errors.New("backup.every and backup.full must not be 0; to make no backups, leave the block backup out")
+		p.err = errors.New("backup.every and backup.full must not be 0; to make no backups, set backup.to to \"none\"")
 	case f.To == "" && *f != *Default().Backup: // probably an unset variable
 		p.err = errors.New("backup.to is empty, so no backups would be made; name a directory or s3://BUCKET/PREFIX")
 	}

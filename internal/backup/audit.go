@@ -1,0 +1,175 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"syscall"
+	"time"
+
+	"chainmail/admin"
+	"chainmail/internal/snapshot"
+)
+
+const (
+	// auditInterval is how often the leader lists its backups. That shows each file that was deleted or written to.
+	auditInterval = 5 * time.Minute
+	// Only a read finds damage by the medium. The leader reads the newest chain again after minRereadInterval,
+	// or as much later as keeps these average rates. A bucket checks its media itself, and may bill each byte.
+	minRereadInterval       = 30 * time.Minute
+	directoryBytesPerSecond = 4 << 20
+	bucketBytesPerSecond    = 64 << 10
+)
+
+// reading is what the leader has found when it last read a file to its end.
+type reading struct {
+	at              time.Time
+	damage          error // nil if the file is intact
+	isDuringRestore bool
+}
+
+// audit reads those files of the newest chain that are new, have changed, or were read long ago. Then it reports.
+func (l *leader) audit(ctx context.Context, c *Catalog) error {
+	maps.DeleteFunc(l.readings, func(b Backup, _ reading) bool {
+		listed, _ := c.find(b.Number)
+		return listed != b
+	})
+	var err error
+	if chain, _ := c.Chain(c.Newest()); len(c.Backups) > 0 {
+		err = l.readChain(ctx, c, chain, time.Now().Add(-l.rereadInterval(chain)))
+	}
+	return cmp.Or(err, l.report(ctx, c))
+}
+
+func (l *leader) rereadInterval(chain []Backup) time.Duration {
+	rate := int64(directoryBytesPerSecond)
+	if l.dest.Bucket != "" {
+		rate = bucketBytesPerSecond
+	}
+	return max(minRereadInterval, time.Duration(totalBytes(chain)/rate)*time.Second)
+}
+
+// readChain reads the files that were not read since the given time, up to the first damaged one.
+func (l *leader) readChain(ctx context.Context, c *Catalog, chain []Backup, since time.Time) error {
+	for _, b := range chain {
+		if r := l.readings[b]; r.damage == nil && r.at.Before(since) {
+			if err := l.read(ctx, c, b); err != nil {
+				return err
+			}
+		}
+		if l.readings[b].damage != nil {
+			break
+		}
+	}
+	return nil
+}
+
+// read verifies a file, and records the result. It fails if that is unknown, or if a new file is of no use.
+func (l *leader) read(ctx context.Context, c *Catalog, b Backup) error {
+	info, err := snapshot.Check(c.File(ctx, b).Stream(), b.Bytes)
+	if err == nil && !info.Began.Truncate(time.Second).Equal(b.Began) {
+		err = fmt.Errorf("%w: another one has its name", snapshot.ErrDamaged)
+	}
+	// The listing has succeeded, so the last two are about this file too.
+	isLost := IsUnusable(err) || errors.Is(err, syscall.EIO) || errors.Is(err, fs.ErrPermission)
+	if err != nil && !isLost {
+		return err
+	}
+	r := reading{at: time.Now(), isDuringRestore: b.IsDuringRestore || info.End.WasRestoring("")}
+	if err != nil {
+		r.damage = fmt.Errorf("%s: %w", b.Name(), err)
+	}
+	l.readings[b] = r
+	switch {
+	case err == nil:
+		l.counted = max(l.counted, b.Number)
+	case b.Number > l.counted:
+		// A restore would choose it, and a store that damages each file would fill up with full backups.
+		if l.dest.Delete(ctx, c.path(b)) == nil {
+			c.Backups = slices.DeleteFunc(c.Backups, func(x Backup) bool { return x == b })
+		}
+		return fmt.Errorf("the new backup cannot be read back: %w", r.damage)
+	}
+	return nil
+}
+
+// intactChain returns the chain of b, or what is known to keep b from being restored.
+func (l *leader) intactChain(c *Catalog, b Backup) ([]Backup, error) {
+	chain, err := c.Chain(b)
+	for _, file := range chain {
+		if damage := l.readings[file].damage; damage != nil {
+			return nil, damage
+		}
+	}
+	return chain, err
+}
+
+// lastGood returns the newest backup that counts and has no known damage, and its chain. It is zero if there is none.
+func (l *leader) lastGood(c *Catalog) (Backup, []Backup) {
+	for _, b := range slices.Backward(c.Backups) {
+		if chain, err := l.intactChain(c, b); err == nil && b.Number <= l.counted {
+			return b, chain
+		}
+	}
+	return Backup{}, nil
+}
+
+// report puts any damage into the status, and the last good backup, unless only this member can read that.
+func (l *leader) report(ctx context.Context, c *Catalog) error {
+	good, chain := l.lastGood(c)
+	if damage := l.findDamage(c, good); damage != nil {
+		l.noteDamage(c, damage)
+	}
+	if good != l.reported && good.Number != 0 {
+		if err := l.checkShared(ctx, c, good); err != nil {
+			return err
+		}
+	}
+	l.reported = good
+	l.update(func(s *admin.BackupStatus) {
+		s.To = c.Location().String()
+		s.Last = good.Began
+		s.Bytes = totalBytes(chain)
+		s.Broken = s.Broken && good.Number <= l.broken
+	})
+	return nil
+}
+
+// findDamage returns an error if the newest backup cannot be restored, or if the one in the status is gone.
+func (l *leader) findDamage(c *Catalog, good Backup) error {
+	if _, err := l.intactChain(c, c.Newest()); err != nil {
+		return err
+	}
+	// The status may be that of an earlier leader, which may have had another destination.
+	known := l.knownStatus()
+	isListed := slices.ContainsFunc(c.Backups, func(b Backup) bool { return b.Began.Equal(known.Last) })
+	if known.To == c.Location().String() && good.Began.Before(known.Last) && !isListed {
+		return fmt.Errorf("the backup of %s is missing", known.Last.Format(time.RFC3339))
+	}
+	return nil
+}
+
+// noteDamage ends the newest chain of c, and puts the reason into the status.
+func (l *leader) noteDamage(c *Catalog, damage error) {
+	l.broken = max(l.broken, c.Newest().Number)
+	text, now := sanitize(damage.Error()), l.member.Now()
+	if text != l.knownStatus().Damage {
+		l.log.Error("a backup is damaged, so a new chain begins", "error", damage)
+	}
+	l.update(func(s *admin.BackupStatus) {
+		s.Damage = text
+		s.DamageFound = now
+		s.Broken = true
+	})
+}
+
+func totalBytes(files []Backup) (n int64) {
+	for _, b := range files {
+		n += b.Bytes
+	}
+	return n
+}
