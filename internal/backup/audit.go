@@ -156,7 +156,7 @@ func (l *leader) findDamage(c *Catalog, good Backup) error {
 // noteDamage ends the newest chain of c, and puts the reason into the status.
 func (l *leader) noteDamage(c *Catalog, damage error) {
 	l.broken = max(l.broken, c.Newest().Number)
-	text, now := sanitize(damage.Error()), l.member.Now()
+	text, now := statusText(damage), l.member.Now()
 	if text != l.knownStatus().Damage {
 		l.log.Error("a backup is damaged, so a new chain begins", "error", damage)
 	}

@@ -93,7 +93,7 @@ func (l *leader) relist(ctx context.Context, c *Catalog) error {
 // noteFailureEarly shows an error before the round ends, which may take long.
 func (l *leader) noteFailureEarly(ctx context.Context, err error) {
 	if err != nil && ctx.Err() == nil {
-		l.noteFailure(err.Error())
+		l.noteFailure(err)
 	}
 }
 

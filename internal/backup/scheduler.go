@@ -80,6 +80,9 @@ type Scheduler struct {
 // of earlier leaders, and with Policy.Off the schedule.
 func NewScheduler(m Member, dest *destination.Destination, p Policy, log hclog.Logger) *Scheduler {
 	s := &Scheduler{member: m, dest: dest, policy: p, log: log, started: time.Now()}
+	if dest != nil {
+		dest.Repeating = s.noteFailure
+	}
 	requestFile.Handle(m.Mux(), s.canRead)
 	return s
 }
@@ -164,11 +167,16 @@ func (s *Scheduler) update(edit func(*admin.BackupStatus)) {
 	edit(&s.known)
 }
 
-func (s *Scheduler) noteFailure(text string) {
-	s.update(func(known *admin.BackupStatus) { known.Error = sanitize(text) })
+// noteFailure puts err into the status. nil clears it.
+func (s *Scheduler) noteFailure(err error) {
+	s.update(func(known *admin.BackupStatus) { known.Error = statusText(err) })
 }
 
-func sanitize(text string) string {
+func statusText(err error) string {
+	if err == nil {
+		return ""
+	}
+	text := err.Error()
 	return strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
 }
 
@@ -194,7 +202,7 @@ func (s *Scheduler) lead(ctx context.Context) {
 			return
 		case err != nil:
 			s.log.Warn("backup failed, trying again", "error", err)
-			s.noteFailure(err.Error())
+			s.noteFailure(err)
 			s.handOverIfClockIsWrong()
 			// If only a delete has failed, the next backup may be due before the retry.
 			if retry := retries.Delay(failures); wait == 0 || retry < wait {
@@ -202,7 +210,7 @@ func (s *Scheduler) lead(ctx context.Context) {
 			}
 			failures++
 		default:
-			s.noteFailure("")
+			s.noteFailure(nil)
 			failures = 0
 		}
 		if !syncx.Sleep(ctx, wait) {

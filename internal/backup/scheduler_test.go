@@ -357,3 +357,21 @@ func (s *readerStore) Delete(ctx context.Context, name string) error {
 func (s *readerStore) Create(ctx context.Context, name string) (destination.Upload, error) {
 	return s.memory.Create(ctx, clusterID+"/"+name)
 }
+
+func TestOutageOfABucketIsShownAndCostsNoBackup(t *testing.T) {
+	withCluster(t, threes, func(t *testing.T, c *cluster) {
+		c.stop()
+		c.location.Bucket = "b"
+		c.start(threes)
+		c.inject("Append", func() error { return errors.New("slow down") })
+		time.Sleep(2 * time.Minute)
+		c.expectError("slow down")
+		running := c.Placement().Delivery.Snapshots
+		c.inject("Append", nil)
+		time.Sleep(20 * time.Second)
+		c.expectError("")
+		if got := c.catalog().Backups; len(running) != 1 || len(got) < 2 || got[1].Number != running[0].Version {
+			t.Errorf("got %v, want the backup that was running: %v", got, running)
+		}
+	})
+}

@@ -64,6 +64,10 @@ const (
 // Destination is a Store whose calls cannot hang. It is safe for concurrent use.
 type Destination struct {
 	Location
+	// Repeating is called with the error after which a piece is repeated, and with nil once that has succeeded.
+	// It may be nil. Set it before the first call.
+	Repeating func(error)
+
 	store Store
 	calls chan struct{} // a semaphore with the capacity MaxCalls
 }
@@ -134,6 +138,9 @@ func (d *Destination) transfer(ctx context.Context, verb, name string, bytes int
 	for n, began := 0, time.Now(); ; n++ {
 		err := d.call(ctx, verb, name, bytes, attempt)
 		isFinal := err == nil || d.Bucket == "" || errors.Is(err, ErrRefused) || errors.Is(err, fs.ErrNotExist)
+		if d.Repeating != nil && (!isFinal || n > 0) && ctx.Err() == nil {
+			d.Repeating(err)
+		}
 		if isFinal || time.Since(began) > repeatTimeout {
 			return err
 		}
