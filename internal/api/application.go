@@ -71,7 +71,7 @@ func serveJSON[Req, Resp any](
 		WriteError(w, problem("wrong-origin", "%v", err))
 		return
 	}
-	defer meterBody(w, r, &b.ApplicationRequests, maxBytes).release()
+	defer meterBody(w, r, b, &b.ApplicationRequests, maxBytes).release()
 	var req Req
 	err := readBody(r, &req)
 	if err == nil {

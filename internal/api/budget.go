@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"reflect"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -17,20 +18,27 @@ import (
 const (
 	// bodyPatience is how long a body waits for memory.
 	bodyPatience = time.Second
-	// valueBytes estimates the memory of a decoded JSON value, beside its text.
+	// valueBytes is the least that a JSON value counts, beside its text. Its Go type may not be known yet.
 	valueBytes = 64
+	// memoryDivisor divides the member's memory into the most that one body may take, as text or decoded.
+	memoryDivisor = 8
 )
 
 // maxMessageBody returns the limit of a body that carries a message. The largest message fits even if each
 // of its bytes is escaped, as in \u0001, unless the member has too little memory to decode that. The limit
 // is for messages of at least minMessage bytes, even if the member allows only smaller ones.
 func maxMessageBody(b *budget.Budget, minMessage int64) int64 {
-	const escapeBytes, envelopeBytes, memoryDivisor = 6, 64 << 10, 8
+	const escapeBytes, envelopeBytes = 6, 64 << 10
 	bytes := escapeBytes*max(cmp.Or(b.HTTPRequests.MaxMessage.Load(), protocol.DefaultState), minMessage) + envelopeBytes
+	return max(withinMemory(b, bytes), maxBody)
+}
+
+// withinMemory lowers a limit for one body to what the member's memory allows.
+func withinMemory(b *budget.Budget, bytes int64) int64 {
 	if memory := b.HTTPRequests.Memory.Load(); memory > 0 {
-		bytes = min(bytes, memory/memoryDivisor)
+		return min(bytes, memory/memoryDivisor)
 	}
-	return max(bytes, maxBody)
+	return bytes
 }
 
 var (
@@ -52,18 +60,23 @@ func WithController(ctx context.Context, w http.ResponseWriter) context.Context 
 // budget.SmallBytes costs no more than its connection does, and is not counted.
 type meteredBody struct {
 	io.ReadCloser
-	w        http.ResponseWriter
-	memory   budget.Arrival
-	maxBytes int64
-	read     int
-	decoded  int   // estimated bytes of its values
-	err      error // of all further reads
+	w               http.ResponseWriter
+	memory          budget.Arrival
+	maxBytes        int64
+	maxDecodedBytes int
+	message         reflect.Type // of the actor method as which the body is decoded later; may be nil
+
+	read    int
+	decoded int   // estimated bytes of its values
+	err     error // of all further reads
 }
 
-// meterBody limits the body of r to maxBytes, and counts it in a. If it finds no memory, or is evicted
-// for its slowness, a read fails with errBodyBudget. The caller must call release before its handler returns.
-func meterBody(w http.ResponseWriter, r *http.Request, a *budget.Arrivals, maxBytes int64) *meteredBody {
-	b := &meteredBody{ReadCloser: http.MaxBytesReader(w, r.Body, maxBytes), w: w, maxBytes: maxBytes}
+// meterBody limits the body of r to maxBytes, and counts it in a, an account of the budget of. If it finds no
+// memory, or is evicted for its slowness, a read fails with errBodyBudget. The caller must call release
+// before its handler returns.
+func meterBody(w http.ResponseWriter, r *http.Request, of *budget.Budget, a *budget.Arrivals, maxBytes int64) *meteredBody {
+	b := &meteredBody{ReadCloser: http.MaxBytesReader(w, r.Body, maxBytes), w: w, maxBytes: maxBytes,
+		maxDecodedBytes: int(withinMemory(of, codec.MaxDecodedBytes))}
 	if r.ContentLength > maxBytes {
 		b.err = &http.MaxBytesError{Limit: maxBytes}
 	}
@@ -88,10 +101,19 @@ func (b *meteredBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// chargeValues takes the memory for decoding a number of JSON values.
-func (b *meteredBody) chargeValues(values int) error {
-	b.decoded += values * valueBytes
-	if !b.charge(values * valueBytes) {
+// admit takes the memory for decoding a JSON text that has the given number of values, or refuses the text.
+func (b *meteredBody) admit(text []byte, values int, size codec.Size) error {
+	if b.message != nil {
+		size.Bytes += codec.MeasureJSON(text, b.message).Bytes
+	}
+	if err := size.Check(b.maxDecodedBytes); err != nil {
+		return problem("bad-request", "the body is too large: %v", err)
+	}
+	if max(b.read, size.Bytes) <= budget.SmallBytes {
+		return nil
+	}
+	b.decoded = max(size.Bytes, values*valueBytes)
+	if !b.charge(b.decoded) {
 		return b.err
 	}
 	return nil
@@ -100,7 +122,7 @@ func (b *meteredBody) chargeValues(values int) error {
 // charge updates the account after the body has grown by the given bytes, or has ended. If the body gets no
 // memory, it sets b.err and reports false.
 func (b *meteredBody) charge(added int) bool {
-	if b.read <= budget.SmallBytes {
+	if b.read+b.decoded <= budget.SmallBytes {
 		return true
 	}
 	if (added > 0 && !b.memory.Grow(b.read+b.decoded)) || (b.err != nil && !b.memory.Finish()) {
@@ -125,31 +147,22 @@ func (b *meteredBody) interrupt() bool {
 }
 
 func (b *meteredBody) release() {
-	if b.read > budget.SmallBytes {
+	if b.read+b.decoded > budget.SmallBytes {
 		b.memory.Close()
 	}
 }
 
-// valueCounter reads JSON text, and fails with errBodyValues beyond codec.MaxJSONValues. If it has a body,
-// it charges the values when the outermost one ends, because only then are they decoded.
+// valueCounter reads JSON text, and fails with errBodyValues beyond codec.MaxJSONValues.
 type valueCounter struct {
 	io.Reader
 	codec.JSONCounter
-	body    *meteredBody // which Reader has the text of; may be nil
-	charged int          // of the values
 }
 
 func (c *valueCounter) Read(p []byte) (int, error) {
 	n, err := c.Reader.Read(p)
-	hasEnded := c.Add(p[:n])
+	c.Add(p[:n])
 	if c.Values >= codec.MaxJSONValues {
 		return 0, errBodyValues
-	}
-	if c.body != nil && hasEnded {
-		if err := c.body.chargeValues(c.Values - c.charged); err != nil {
-			return 0, err
-		}
-		c.charged = c.Values
 	}
 	return n, err
 }

@@ -121,7 +121,7 @@ func TestEvictedUploadIsTold(t *testing.T) {
 // Decoded, short values take many times their text. They count from then on, and not while they stall.
 func TestDecodedValuesTakeMemory(t *testing.T) {
 	const values = 10_000
-	body := `{"rows":[` + strings.Repeat("{},", values) + "{}]}"
+	body := `{"rows":[{"state":[` + strings.Repeat("{},", values) + "{}]}]}"
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s, dial := uploadServer(t, 1<<20)
 		account, conn := &s.long.budget.HTTPRequests, dial()
@@ -129,7 +129,7 @@ func TestDecodedValuesTakeMemory(t *testing.T) {
 		for _, step := range []struct {
 			text string
 			want int
-		}{{body[:len(body)-1], len(body) - 1}, {"}", len(body) + (values+2)*valueBytes}, {" ", 0}} {
+		}{{body[:len(body)-1], len(body) - 1}, {"}", len(body) + (values+4)*valueBytes}, {" ", 0}} {
 			io.WriteString(conn, step.text)
 			synctest.Wait()
 			if got := account.Used(); got != step.want {

@@ -3,8 +3,10 @@ package api
 import (
 	"bytes"
 	"compress/gzip"
+	"errors"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -28,6 +30,7 @@ func isProxied(r *http.Request) bool {
 const (
 	encodingHeader = "Content-Encoding"
 	gzipEncoding   = "gzip"
+	gzipMagic      = "\x1f\x8b"
 )
 
 func compress(body []byte) []byte {
@@ -38,30 +41,47 @@ func compress(body []byte) []byte {
 	return out.Bytes()
 }
 
-// decompress returns a reader of the content of body, or of its error.
-func decompress(body io.Reader) io.Reader {
+// decompress replaces a body in gzip by its content.
+func decompress(body *meteredBody) error {
 	// All must arrive first. Otherwise a stalled upload could hold a thousand times what it has sent.
 	packed, err := io.ReadAll(body)
-	if err != nil {
-		return failedReader{err}
+	if err != nil { // the handler's next read gets it again
+		return nil
 	}
+	if !bytes.HasPrefix(packed, []byte(gzipMagic)) { // an application's middleware may have decompressed it, and left the header
+		body.replace(bytes.NewReader(packed))
+		return nil
+	}
+	// Only its end shows the damage, which the handler would take for wrong JSON before.
 	content, err := gzip.NewReader(bytes.NewReader(packed))
-	if err != nil { // an application's middleware may have decompressed it, and left the header
-		return bytes.NewReader(packed)
+	if err == nil {
+		_, err = io.Copy(io.Discard, io.LimitReader(content, body.maxBytes+1))
 	}
-	return content
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return problem("bad-request", "the gzip body is cut off; send it again")
+	} else if err != nil {
+		return problem("bad-request", "the gzip body is damaged (%v); send it again", err)
+	}
+	content.Reset(bytes.NewReader(packed)) // it has succeeded before
+	body.replace(content)
+	return nil
 }
-
-type failedReader struct{ err error }
-
-func (r failedReader) Read([]byte) (int, error) { return 0, r.err }
 
 // decompressing wraps the handler of a route, so that it accepts a body in gzip. With that, most values
 // of 1 MiB pass a proxy that allows bodies of 1 MiB.
 func decompressing(handle handleFunc) handleFunc {
 	return func(s *Server, w http.ResponseWriter, r *http.Request) error {
-		if body, ok := r.Body.(*meteredBody); ok && r.Header.Get(encodingHeader) == gzipEncoding {
-			body.replace(decompress(body))
+		switch coding := strings.Join(r.Header.Values(encodingHeader), ", "); coding {
+		case "", "identity":
+		case gzipEncoding:
+			if err := decompress(r.Body.(*meteredBody)); err != nil {
+				return err
+			}
+		default:
+			w.Header().Set("Accept-Encoding", gzipEncoding)
+			p := problem("bad-request", "%s %.64q is not supported; send %q or no encoding", encodingHeader, coding, gzipEncoding)
+			p.Status = http.StatusUnsupportedMediaType
+			return p
 		}
 		return handle(s, w, r)
 	}

@@ -18,8 +18,10 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/schema"
+	"chainmail/internal/batch"
 	"chainmail/internal/budget"
 	"chainmail/internal/textio"
+	"chainmail/internal/transfer"
 )
 
 // reply sends v as a JSON response, with memory of b.
@@ -58,8 +60,17 @@ func readBody(r *http.Request, v any) error { return readBodyAs(r, v, reflect.Ty
 // readBodyAs parses a JSON request body into v, and rejects unknown fields. Its error messages
 // describe the expected body by the type in the last argument, which may differ from that of v.
 func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
-	metered, _ := r.Body.(*meteredBody)
-	d := codec.NewJSONReader(&valueCounter{Reader: textio.NewReader(r.Body, ""), body: metered})
+	counter := &valueCounter{Reader: textio.NewReader(r.Body, "")}
+	d := codec.NewJSONReader(counter)
+	if body, ok := r.Body.(*meteredBody); ok {
+		d.Admit = func(text []byte) error {
+			size := codec.MeasureJSON(text, reflect.TypeOf(v).Elem())
+			if _, isImport := v.(*transfer.ImportRequest); isImport && size.Structs > batch.MaxKeys {
+				return problem("bad-request", "the request has %d rows; send at most %d", size.Structs, batch.MaxKeys)
+			}
+			return body.admit(text, counter.Values, size)
+		}
+	}
 	err := decodePresent(d, v, shown)
 	hasValue := err == nil
 	if hasValue { // the end of the body can fail in the same ways as its value
@@ -68,7 +79,10 @@ func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
 		}
 	}
 	var big *http.MaxBytesError
+	var refusal *Problem
 	switch {
+	case errors.As(err, &refusal):
+		return refusal
 	case errors.Is(err, errBodyBudget):
 		return problem("overloaded", "%v", err)
 	case errors.Is(err, errBodyValues):

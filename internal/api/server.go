@@ -161,7 +161,7 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	// hold protects the connection from eviction, and returns false if too many are protected. Anybody
 	// can use an open route, so those get no protection. Only calls of actors are refused for lack of
 	// room, so that they cannot lock operators out.
-	_, isCall := to.calledMethod(r)
+	method, isCall := to.calledMethod(r)
 	hold := s.auth.opt.Hold
 	if to.media == "text/event-stream" {
 		hold = s.auth.opt.HoldStream
@@ -174,8 +174,11 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	if isCall {
 		maxBytes = maxMessageBody(s.long.budget, to.minMessageBytes)
 	}
-	body := meterBody(w, r, &s.long.budget.HTTPRequests.Arrivals, maxBytes)
+	body := meterBody(w, r, s.long.budget, &s.long.budget.HTTPRequests.Arrivals, maxBytes)
 	defer body.release()
+	if t := s.actors.types.custom[r.PathValue("type")]; t != nil && t.Method(method) != nil {
+		body.message = t.Method(method).Message
+	}
 	if to.isBlocking {
 		// A blocking query first waits until the revision of the placement exceeds ?index=.
 		if err := s.long.block(w, r); err != nil {

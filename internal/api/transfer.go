@@ -12,7 +12,6 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/schema"
-	"chainmail/internal/batch"
 	"chainmail/internal/member"
 	"chainmail/internal/scan"
 	"chainmail/internal/transfer"
@@ -58,9 +57,6 @@ func (h *actorHandlers) exportRows(ctx context.Context, r *http.Request, _ NoBod
 }
 
 func (h *actorHandlers) importRows(ctx context.Context, r *http.Request, q transfer.ImportRequest) (out transfer.Imported, _ error) {
-	if len(q.Rows) > batch.MaxKeys {
-		return out, problem("bad-request", "the request has %d rows; send at most %d", len(q.Rows), batch.MaxKeys)
-	}
 	if err := h.authorizeImport(r, q.Rows); err != nil {
 		return out, err
 	}
@@ -153,7 +149,13 @@ func (c *Client) ImportBatch(ctx context.Context, typ string, rows []json.RawMes
 	}
 	for {
 		err := to.callInto(ctx, c, in, &out)
-		if p, ok := errors.AsType[*Problem](err); !ok || !p.Expired || !o.Keep {
+		p, isProblem := errors.AsType[*Problem](err)
+		// A large row is sent alone, so it is what exceeds the member's limits for a body.
+		isLargeRow := len(rows) == 1 && len(rows[0]) > maxBody/2 && typ != kinds.KV
+		if isProblem && p.Code == "bad-request" && !IsFromProxy(err) && o.DryRun && isLargeRow {
+			return transfer.Imported{Invalid: []transfer.InvalidRow{{Error: "the member refuses the row: " + p.Detail}}}, nil
+		}
+		if !isProblem || !p.Expired || !o.Keep {
 			return out, err
 		}
 	}

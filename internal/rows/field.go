@@ -30,6 +30,17 @@ type sample struct {
 
 func newField(c column, at int) *field { return &field{column: c, at: at, quotedName: quote(c.Name)} }
 
+// jsonBytes estimates the size of a cell in JSON from below, without converting it.
+func (f *field) jsonBytes(text string) int {
+	size := len(text)
+	for i := 0; f.Kind == schema.Text && i < len(text); i++ {
+		if c := text[i]; c < '\b' || c == '\v' || c > '\r' && c < ' ' || c == '<' || c == '>' || c == '&' {
+			size += len(`\u0000`) - 1
+		}
+	}
+	return size
+}
+
 // observe checks a cell that is not empty, in a file with the given separator.
 func (f *field) observe(cell sample, separator string) error {
 	if f.Kind == schema.Text {

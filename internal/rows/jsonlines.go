@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"chainmail/internal/actors/codec"
+	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/schema"
 	"chainmail/internal/textio"
 )
@@ -25,7 +26,9 @@ type JSONLines struct {
 }
 
 // NewJSONLines returns a reader of r. name is the file name for error messages.
-func NewJSONLines(r io.Reader, name string) *JSONLines { return newJSONLines(r, name, MaxRecordBytes) }
+func NewJSONLines(r io.Reader, name string) *JSONLines {
+	return newJSONLines(r, name, host.MaxRowBytes)
+}
 
 func newJSONLines(r io.Reader, name string, maxBytes int) *JSONLines {
 	feed := &lineFeed{lines: textio.NewLines(r, name, maxBytes), maxBytes: maxBytes}

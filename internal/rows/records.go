@@ -7,13 +7,14 @@ import (
 	"strings"
 	"unicode"
 
+	"chainmail/internal/actors/host"
 	"chainmail/internal/textio"
 )
 
 const (
-	// MaxRecordBytes limits the text of one row of a Table, or one object of JSONLines. The largest state
-	// fits with each byte escaped.
-	MaxRecordBytes = 64 << 20
+	// maxRecordBytes limits the text of one row of a Table. It leaves room for the quotes of CSV in each row
+	// that an export writes.
+	maxRecordBytes = host.MaxRowBytes * 4 / 3
 	// maxKVRecordBytes limits a CSV record for kv. It is twice the largest value.
 	maxKVRecordBytes = 2 << 20
 	// maxCells limits a record, because an empty cell takes 17 times more memory than text.

@@ -95,7 +95,7 @@ func fromRows(name string, next func(*transfer.Row) (line int, err error)) iter.
 			object, err := json.Marshal(&row)
 			return transfer.Record{Line: line, Key: row.Name().String(), Value: object}, err
 		}
-		for r, err := range Checked(name, MaxRecordBytes, read) {
+		for r, err := range Checked(name, host.MaxRowBytes, read) {
 			if row.Entry != nil {
 				r.Key = ""
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"chainmail/internal/actors/codec"
+	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/schema"
 	"chainmail/internal/disk"
 	"chainmail/internal/textio"
@@ -91,7 +92,7 @@ func (t *Table) Close() { t.storage.Close() }
 
 // open begins a pass over the file.
 func (t *Table) open(r io.Reader, name, key string) (err error) {
-	t.in, err = openCSV(r, name, key, MaxRecordBytes)
+	t.in, err = openCSV(r, name, key, maxRecordBytes)
 	return err
 }
 
@@ -128,12 +129,19 @@ func (t *Table) observeRows(progress func(n int)) (faults transfer.Faults) {
 		if err != nil { // it may not be known where the next row begins
 			return append(faults, err)
 		}
+		jsonBytes := 0
 		for _, f := range t.fields {
 			text, isFilled := t.textOf(f, cells)
 			if !isFilled {
 				continue
 			}
-			if err := f.observe(sample{line, text}, t.in.separator); err != nil {
+			jsonBytes += f.jsonBytes(text)
+			if jsonBytes > host.MaxRowBytes {
+				err = fmt.Errorf("as JSON, the row has more than %d bytes", host.MaxRowBytes)
+			} else {
+				err = f.observe(sample{line, text}, t.in.separator)
+			}
+			if err != nil {
 				faults = append(faults, textio.Errorf(t.in.lines.Name, line, "%w", err))
 				break
 			}

@@ -43,12 +43,15 @@ func Size(k Key) (n int) {
 	return n
 }
 
-// maxUnpackedBytes is the maximum size of a batch of keys before compression.
-const maxUnpackedBytes = 64 << 20
+// These limit keys before compression: a block of a file, and a batch of a request, which has 1 MiB of
+// small keys or one large key.
+const (
+	maxUnpackedBytes = 64 << 20
+	maxBatchBytes    = protocol.MaxKeyBytes + 1<<20
+)
 
-// maxUnpackedPages is the maximum number of pages in a batch. That is enough for 1 MiB of small
-// keys, or for the largest key.
-const maxUnpackedPages = 1 << 20
+// maxUnpackedPages is the maximum number of pages in a batch, or in a key of a file. No key has room for more.
+var maxUnpackedPages = protocol.MaxKeyBytes / protocol.PageSize("", nil)
 
 // ErrDamaged is the error for snapshot data that is corrupt or cannot be decoded.
 var ErrDamaged = errors.New("the snapshot is damaged")
@@ -64,7 +67,7 @@ func Pack(keys []Key) []byte { return compress(appendKeys(nil, keys...)) }
 // Unpack returns the keys that Pack has encoded. It fails if there are more than maxKeys, because
 // a small input can inflate to millions.
 func Unpack(b []byte, maxKeys int) ([]Key, error) {
-	raw, err := decompress(b)
+	raw, err := decompress(b, maxBatchBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -87,10 +90,10 @@ func compress(b []byte) []byte {
 	return out.Bytes()
 }
 
-func decompress(b []byte) ([]byte, error) {
+func decompress(b []byte, maxBytes int) ([]byte, error) {
 	packed := bytes.NewReader(b)
-	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(packed), maxUnpackedBytes+1))
-	if err != nil || len(raw) > maxUnpackedBytes || packed.Len() > 0 {
+	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(packed), int64(maxBytes)+1))
+	if err != nil || len(raw) > maxBytes || packed.Len() > 0 {
 		return nil, fmt.Errorf("%w: a batch of %d bytes cannot be decompressed", ErrDamaged, len(b))
 	}
 	return raw, nil

@@ -76,7 +76,7 @@ func (r *reader) readBlock() error {
 	}
 	switch kind {
 	case keysKind:
-		b, err = decompress(b)
+		b, err = decompress(b, maxUnpackedBytes)
 		r.batch = binenc.NewReader(b)
 	case indexKind:
 		r.indexOffset = offset

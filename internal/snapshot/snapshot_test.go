@@ -165,8 +165,8 @@ func TestUnpackLimitsCounts(t *testing.T) {
 	if _, err := Unpack(Pack(sample), len(sample)-1); !errors.Is(err, ErrDamaged) {
 		t.Errorf("too many keys: got %v, want %v", err, ErrDamaged)
 	}
-	const pages = maxUnpackedPages/2 + 1
-	key := binenc.AppendNumber(binenc.Append(binenc.Append(nil, "kv"), "k"), pages)
+	pages := maxUnpackedPages/2 + 1
+	key := binenc.AppendNumber(binenc.Append(binenc.Append(nil, "kv"), "k"), uint64(pages))
 	key = append(key, make([]byte, 2*pages)...) // empty names and data
 	if _, err := Unpack(compress(slices.Concat(key, key)), 2); !errors.Is(err, ErrDamaged) {
 		t.Errorf("too many pages: got %v, want %v", err, ErrDamaged)

@@ -46,6 +46,9 @@ func (l *Lines) Next() (line, end string, err error) {
 		if len(l.buffer)+len(chunk) > l.maxBytes {
 			return "", "", Errorf(l.Name, l.Number+1, "the line has more than %d bytes", l.maxBytes)
 		}
+		if len(l.buffer)+len(chunk) > cap(l.buffer) { // append alone would copy a long line five times over
+			l.buffer = append(make([]byte, 0, min(2*len(l.buffer)+len(chunk), l.maxBytes)), l.buffer...)
+		}
 		l.buffer = append(l.buffer, chunk...)
 		l.r.Discard(len(chunk) + len(end))
 	}

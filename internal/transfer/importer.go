@@ -15,6 +15,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/logs"
 	"chainmail/internal/batch"
+	"chainmail/internal/member"
 	"chainmail/internal/syncx"
 	"chainmail/internal/upgrade"
 	"chainmail/rpc"
@@ -79,6 +80,14 @@ type convertedRow struct {
 	isSkipped bool // its key was kept or has expired; set by writeState
 }
 
+func (r *convertedRow) size() int {
+	size := r.batch.Size()
+	for name, data := range r.pages {
+		size += protocol.PageSize(name, data)
+	}
+	return size
+}
+
 // NewImporter returns an Importer, if the cluster can store rows of t now. call has the request ID of a batch that its
 // sender may repeat.
 func (t Type) NewImporter(ctx context.Context, o ImportOptions, call calls.Call) (*Importer, error) {
@@ -120,7 +129,10 @@ func (x *Importer) restoreOptions() kinds.RestoreOptions {
 func (x *Importer) convert(row *ImportRow) (out convertedRow, err error) {
 	out.key = protocol.Key{Type: x.name, Name: row.Name().String()}
 	isEntry := row.Entry != nil || row.Log != ""
-	switch {
+	p := x.self.Coordinator.Placement()
+	switch pinnedTo, isMissing := member.MissingPin(p, out.key, p.Count(x.name)); {
+	case isMissing && !isEntry:
+		err = fmt.Errorf("the key is pinned to member %.100q, which the cluster does not have; add it, or rename the key", pinnedTo)
 	case x.custom == nil && isEntry:
 		err = fmt.Errorf("type %s has no log", x.name)
 	case x.custom == nil:
@@ -154,6 +166,9 @@ func (x *Importer) check(ctx context.Context, rows []ImportRow) error {
 	unique := make([][]host.UniqueValue, len(rows))
 	var claiming []int // the rows with unique values
 	for i := range rows {
+		if ctx.Err() != nil { // a row may take long, and nobody waits any more
+			return errorf(rpc.ErrUnavailable, "only %d of %d rows were checked in time", i, len(rows))
+		}
 		row, err := x.convert(&rows[i])
 		if err == nil && row.pages != nil && !x.isExpired(&row) {
 			unique[i], err = actors.CheckImport(row.key, row.pages)
@@ -188,15 +203,41 @@ func (x *Importer) check(ctx context.Context, rows []ImportRow) error {
 	return err
 }
 
-// write stores the rows. Those of one key that follow each other are stored in their order.
+// maxConvertedBytes limits the rows that write holds in their stored form, which can be a thousand times their JSON.
+const maxConvertedBytes = 16 << 20
+
+// write stores the rows, unless one cannot be converted. Those of one key that follow each other are stored in
+// their order.
 func (x *Importer) write(ctx context.Context, rows []ImportRow) error {
-	converted := make([]convertedRow, len(rows))
+	var held []convertedRow
+	size := 0
 	for i := range rows {
-		var err error
-		if converted[i], err = x.convert(&rows[i]); err != nil {
-			return errorf(ErrInvalid, "row %d, key %.100q: %.*v", i, converted[i].key.Name, maxRowErrorRunes, err)
+		row, err := x.convert(&rows[i])
+		if err != nil {
+			return errorf(ErrInvalid, "row %d, key %.100q: %.*v", i, row.key.Name, maxRowErrorRunes, err)
+		}
+		if size < maxConvertedBytes {
+			held = append(held, row)
+			size += row.size()
 		}
 	}
+	for rest := rows[len(held):]; ; {
+		if err := x.writeConverted(ctx, held); err != nil || len(rest) == 0 {
+			return err
+		}
+		held = nil
+		for size = 0; len(rest) > 0 && size < maxConvertedBytes; rest = rest[1:] {
+			row, err := x.convert(&rest[0]) // again
+			if err != nil {
+				return err
+			}
+			held = append(held, row)
+			size += row.size()
+		}
+	}
+}
+
+func (x *Importer) writeConverted(ctx context.Context, converted []convertedRow) error {
 	keys := splitRuns(converted, func(a, b *convertedRow) bool { return a.key == b.key })
 	isSameLog := func(a, b *convertedRow) bool { return a.log != nil && b.log != nil && a.log.Is(b.log) }
 	return batch.Write(ctx, x.self.Caller.Limits().Queued, len(keys), func(ctx context.Context, i int) error {

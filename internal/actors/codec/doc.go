@@ -16,6 +16,7 @@
 //	json.go             JSON for people, and for callers that are not Go programs
 //	jsonreader.go       reads their JSON without changing it
 //	jsoncheck.go        finds what encoding/json would drop of it
+//	size.go             finds the memory that decoding would take
 //	fields.go           questions about Go types that depend on no codec
 //
 // These keep a state the same in memory as in its pages:

@@ -20,13 +20,19 @@ import (
 
 // ReadJSON decodes one JSON value, by the rules of JSONReader.
 func ReadJSON(raw []byte, v any) error {
+	isValid := json.Valid(raw)
+	if isValid {
+		if err := checkJSONSize(raw, v); err != nil {
+			return err
+		}
+	}
 	if m, ok := unmarshalTarget(v).(proto.Message); ok {
 		return protojson.Unmarshal(raw, m)
 	}
 	if !utf8.Valid(raw) { // the decoder would replace the invalid bytes
 		return errors.New("the JSON is not valid UTF-8")
 	}
-	if !json.Valid(raw) {
+	if !isValid {
 		return syntaxError(raw)
 	}
 	if err := decodeStrict(bytes.TrimSpace(raw), v); err != nil {

@@ -15,19 +15,37 @@ import (
 // JSONReader reads the JSON that users send, without the lossy defaults of encoding/json. It refuses unknown
 // fields, a name twice in an object, surplus elements of an array, and halves of surrogate pairs. It keeps
 // large integers exact.
-type JSONReader struct{ *json.Decoder }
+type JSONReader struct {
+	*json.Decoder
+	// Admit gets the valid text of each value, and may refuse it before it is decoded. If it is nil, a value may
+	// have MaxDecodedBytes.
+	Admit func(text []byte) error
+}
 
 // NewJSONReader returns a reader of the values in r, which must be valid UTF-8; see package textio.
-func NewJSONReader(r io.Reader) JSONReader { return JSONReader{json.NewDecoder(r)} }
+func NewJSONReader(r io.Reader) JSONReader { return JSONReader{Decoder: json.NewDecoder(r)} }
 
 // Decode reads the next value into v. A number in an interface becomes a float64, unless it is an
 // integer of 2^53 or more. That becomes an int64, or a *big.Int if it does not fit.
-func (r JSONReader) Decode(v any) error { return r.Decoder.Decode(&strictTarget{v}) }
+func (r JSONReader) Decode(v any) error { return r.Decoder.Decode(&strictTarget{v, r.Admit}) }
 
 // strictTarget gets the text of a value from a json.Decoder, without a copy.
-type strictTarget struct{ v any }
+type strictTarget struct {
+	v     any
+	admit func(text []byte) error
+}
 
-func (s *strictTarget) UnmarshalJSON(text []byte) error { return decodeStrict(text, s.v) }
+func (s *strictTarget) UnmarshalJSON(text []byte) (err error) {
+	if s.admit != nil {
+		err = s.admit(text)
+	} else {
+		err = checkJSONSize(text, s.v)
+	}
+	if err != nil {
+		return err
+	}
+	return decodeStrict(text, s.v)
+}
 
 // decodeStrict decodes one valid JSON value, without spaces around it.
 func decodeStrict(text []byte, v any) error {

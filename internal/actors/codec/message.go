@@ -27,17 +27,23 @@ type Message struct {
 	// outline is made at the first use, because that calls marshalers of the application.
 	outline    func() (_ *outline, isAmbiguous bool)
 	isProtobuf bool
+	syntax     syntax // nil unless the encoding is CBOR or JSON
 }
 
 // NewMessage returns the Message for values of type t that c encodes.
 func NewMessage(c Codec, t reflect.Type) *Message {
 	isNative := EncodesNatively(c, t)
-	return &Message{codec: c, t: t, isProtobuf: isNative && c == Protobuf, outline: sync.OnceValues(func() (*outline, bool) {
-		if isNative || Base(c) == nil {
+	m := &Message{codec: c, t: t, isProtobuf: isNative && c == Protobuf}
+	if !isNative && Base(c) != nil {
+		m.syntax = syntaxOf(Base(c))
+	}
+	m.outline = sync.OnceValues(func() (*outline, bool) {
+		if m.syntax == nil {
 			return nil, false
 		}
 		return outlineOf(Base(c), t)
-	})}
+	})
+	return m
 }
 
 // Mark rewrites a message that the codec has just encoded, so that it shows which fields are set. It
@@ -236,8 +242,12 @@ func (o *outline) withoutUnset(b []byte, yield func([]byte) bool) bool {
 	return true
 }
 
-// Reencode returns body as the codec encodes it for this program, or nil if that would change its meaning.
+// Reencode returns body as the codec encodes it for this program, or nil if that would change its meaning
+// or take too much memory.
 func (m *Message) Reencode(body []byte) []byte {
+	if m.Measure(body).Bytes > MaxDecodedBytes {
+		return nil
+	}
 	v := reflect.New(m.t).Interface()
 	if UnmarshalMessage(m.codec, body, v) != nil || m.Dropped(body, v, nil) != "" {
 		return nil

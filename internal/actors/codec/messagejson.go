@@ -13,7 +13,7 @@ import (
 func (m *Message) FromOtherJSON(text []byte) []byte {
 	to, _ := m.outline()
 	v := reflect.New(m.t).Interface()
-	if to == nil || json.Unmarshal(text, v) != nil {
+	if to == nil || !json.Valid(text) || checkJSONSize(text, v) != nil || json.Unmarshal(text, v) != nil {
 		return nil
 	}
 	body, err := m.codec.Marshal(v)

@@ -206,13 +206,23 @@ func (f *ShownField) parseList(text json.RawMessage, first uint64) error {
 	if next := first + uint64(len(elements)); next > 0 {
 		f.pages[f.prefix()] = binenc.AppendNumber(binenc.AppendNumber(nil, first), next)
 	}
+	var size stateSize
 	for i, element := range elements {
-		f.pages[f.numbered(first+uint64(i))], err = f.field.encodeElem(element)
-		if err != nil {
+		if err := f.parseElem(f.numbered(first+uint64(i)), element, &size); err != nil {
 			return fmt.Errorf("element %d: %w", i, err)
 		}
 	}
 	return nil
+}
+
+// parseElem adds the page with the given name, for a value of a Map or List.
+func (f *ShownField) parseElem(name string, text json.RawMessage, size *stateSize) error {
+	data, err := f.field.encodeElem(text)
+	if err != nil {
+		return err
+	}
+	f.pages[name] = data
+	return size.add(len(name) + len(data))
 }
 
 func (f *ShownField) parseMap(text json.RawMessage) error {
@@ -221,10 +231,11 @@ func (f *ShownField) parseMap(text json.RawMessage) error {
 		return err
 	}
 	keyType := f.keyType()
+	var size stateSize
 	for _, key := range slices.Sorted(maps.Keys(entries)) {
 		name, err := f.pageOfKey(key, keyType)
 		if err == nil {
-			f.pages[name], err = f.field.encodeElem(entries[key])
+			err = f.parseElem(name, entries[key], &size)
 		}
 		if err != nil {
 			return fmt.Errorf("entry %.100q: %w", key, err)

@@ -421,6 +421,9 @@ func (i *instance) call(ctx context.Context, t *Turn, e *protocol.Execute) ([]by
 	if m == nil {
 		return nil, i.d.NoMethod(e.Method)
 	}
+	if err := m.checkSize(t, e); err != nil {
+		return nil, err
+	}
 	return m.Handle(ctx, state, e.Body)
 }
 

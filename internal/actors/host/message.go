@@ -40,6 +40,17 @@ func (m *Method) EncodeAnswer(ctx context.Context, v any) ([]byte, error) {
 	return m.answerFields.Mark(body), nil // it is the message of the method ReplyTo
 }
 
+// checkSize refuses a message from outside the program that would take too much memory once it is decoded.
+func (m *Method) checkSize(t *Turn, e *protocol.Execute) error {
+	if !e.IsExternal || m.isInternal() || t.runsStoredMessage() {
+		return nil
+	}
+	if err := m.fields.Measure(e.Body).Check(codec.MaxDecodedBytes); err != nil {
+		return protocol.Errorf(protocol.AppBadBody, "the message is too large: %v", err)
+	}
+	return nil
+}
+
 // Decode decodes a message of m into the value that v points to. It fails if the message sets a field that
 // this program lacks, because it would mean something else without it. ctx is that of the handler.
 func (m *Method) Decode(ctx context.Context, body []byte, v any) error {

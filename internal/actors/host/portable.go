@@ -183,8 +183,10 @@ func (d *Type) fieldTexts(pages map[string][]byte) ([]json.RawMessage, error) {
 
 // The stored size does not bound that of the JSON. What a request could not carry is exported only in its stored form.
 const (
-	// maxRowTextBytes is half of the body of an import. The other half is for Portable.Raw.
-	maxRowTextBytes = 3 * protocol.DefaultState
+	// MaxRowBytes is the JSON of a row that fits into the body of an import, unless the member lacks memory.
+	MaxRowBytes = 6 * protocol.DefaultState
+	// maxRowTextBytes is half of a row. The other half is for Portable.Raw.
+	maxRowTextBytes = MaxRowBytes / 2
 	// maxRowValues leaves room for the rest of a row, in which each of 10,000 fields may be named three times.
 	maxRowValues = codec.MaxJSONValues - 32<<10
 )
@@ -359,6 +361,14 @@ func (d *Type) unpackRaw(raw, pages map[string][]byte) error {
 	if len(raw) == 0 {
 		return nil
 	}
+	var size stateSize
+	for field, packed := range raw { // first, because an empty page takes far more memory than its bytes
+		for r := binenc.NewReader(packed); r.More(); {
+			if err := size.add(len(field) + len(r.Bytes()) + len(r.Bytes())); err != nil {
+				return err
+			}
+		}
+	}
 	for field, packed := range raw {
 		r := binenc.NewReader(packed)
 		for r.More() {
@@ -380,18 +390,26 @@ func (d *Type) unpackRaw(raw, pages map[string][]byte) error {
 			}
 		}
 	}
-	_, err := d.ReadAll(withPage(pages, d.schemaChange()))
+	pages[schemaPage] = d.schemaChange().Data
+	defer delete(pages, schemaPage) // PagesOf decides whether it is stored
+	_, err := d.ReadAll(pages)
 	return err
+}
+
+// stateSize counts the pages of a row while they are made. Its text does not bound them: {} may stand for a large page.
+type stateSize int
+
+// add counts a page whose name and data have the given bytes, and fails once no member could store the pages.
+func (s *stateSize) add(bytes int) error {
+	*s += stateSize(bytes + protocol.PageSize("", nil))
+	if *s > protocol.MaxStateBytes {
+		return fmt.Errorf("the state would take more than %d bytes, which no member allows", protocol.MaxStateBytes)
+	}
+	return nil
 }
 
 func errRaw(field string) error {
 	return fmt.Errorf("raw has no valid pages for %.100q; export the key again, or remove that from raw", field)
-}
-
-func withPage(pages map[string][]byte, ch protocol.Change) map[string][]byte {
-	pages = maps.Clone(pages)
-	pages[ch.Name] = ch.Data
-	return pages
 }
 
 // errEdited is the error for a value that an import would ignore.

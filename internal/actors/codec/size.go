@@ -1,0 +1,211 @@
+package codec
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"reflect"
+	"strings"
+	"sync"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// MaxDecodedBytes limits the Size of a value from outside the program. Neither its bytes nor its number of
+// values bound that, because {} stands for a struct of any size.
+const MaxDecodedBytes = 64 << 20
+
+// Size estimates what a decoder allocates for the slices, maps and pointers in a value. It leaves out texts,
+// which take no more than their encoding.
+type Size struct {
+	Bytes   int
+	Structs int // that are elements of slices
+}
+
+// Check returns an error if s exceeds maxBytes.
+func (s Size) Check(maxBytes int) error {
+	if s.Bytes > maxBytes {
+		return fmt.Errorf("its lists and maps would take %d bytes of memory; at most %d are allowed, so send fewer elements",
+			s.Bytes, maxBytes)
+	}
+	return nil
+}
+
+// MeasureJSON returns the Size of a valid JSON text as a t, without decoding it.
+func MeasureJSON(text []byte, t reflect.Type) Size { return measure(jsonSyntax{}, text, t) }
+
+// checkJSONSize returns an error if a valid JSON text is too large to be decoded into v.
+func checkJSONSize(text []byte, v any) error {
+	return MeasureJSON(text, reflect.TypeOf(v).Elem()).Check(MaxDecodedBytes)
+}
+
+// Measure returns the Size of an encoded message. It is zero if the message is malformed, or encodes itself.
+func (m *Message) Measure(body []byte) Size {
+	if m.isProtobuf {
+		v := marshalSource(reflect.New(m.t).Interface()).(proto.Message)
+		return Size{Bytes: measureProtobuf(body, v.ProtoReflect().Descriptor(), protowire.DefaultRecursionLimit)}
+	}
+	if m.syntax == nil || !m.syntax.isValid(body) {
+		return Size{}
+	}
+	return measure(m.syntax, body, m.t)
+}
+
+// These are the sizes of Go's runtime.
+const (
+	headerBytes   = 48  // of a map, or of a message of Protobuf
+	scalarBytes   = 16  // of a string, an interface, or a small value in an interface
+	spareMapSlots = 7   // in a map with one entry
+	maxInlineSlot = 144 // larger entries are allocated one by one
+)
+
+func measureProtobuf(b []byte, d protoreflect.MessageDescriptor, depthLeft int) int {
+	total := headerBytes + scalarBytes*d.Fields().Len()
+	for len(b) > 0 && depthLeft > 0 {
+		number, wireType, size := protowire.ConsumeField(b)
+		if size < 0 { // the decoder stops here too
+			break
+		}
+		if f := d.Fields().ByNumber(number); f != nil && f.Message() != nil && wireType == protowire.BytesType {
+			_, _, tagSize := protowire.ConsumeTag(b)
+			inner, _ := protowire.ConsumeBytes(b[tagSize:])
+			total += measureProtobuf(inner, f.Message(), depthLeft-1)
+		}
+		b = b[size:]
+	}
+	return total
+}
+
+// meter walks an encoded value and its Go type together.
+type meter struct {
+	syntax
+	Size
+}
+
+func measure(s syntax, b []byte, t reflect.Type) Size {
+	m := meter{syntax: s}
+	m.addValue(b, t)
+	return m.Size
+}
+
+// addValue adds what the first value in b allocates as a t, and returns the bytes after it. t is nil if the
+// decoder skips the value.
+func (m *meter) addValue(b []byte, t reflect.Type) (rest []byte) {
+	for m.syntax == (cborSyntax{}) && b[0]&0xe0 == cborTag { // the decoder ignores those that it does not know
+		_, _, size := cborHead(b)
+		b = b[size:]
+	}
+	class, c := m.enter(b)
+	if class == scalarClass || t == nil {
+		var value []byte
+		value, rest = cut(m.syntax, b)
+		if t == nil || string(bytes.Trim(value, jsonSpace)) == m.null() {
+			return rest
+		}
+	}
+	for t.Kind() == reflect.Pointer {
+		t = t.Elem()
+		m.Bytes += int(t.Size())
+	}
+	switch {
+	case t.Kind() == reflect.Interface:
+		m.Bytes += scalarBytes
+		t = typesInInterface[class]
+	case t.Kind() == reflect.Struct && class == objectClass:
+		m.Bytes += fieldsOf(t).embeddedBytes
+	}
+	if class == scalarClass {
+		return rest
+	}
+	if t.Kind() == reflect.Map {
+		m.Bytes += headerBytes
+	}
+	var isItem bool
+	for c, isItem = m.step(c); isItem; c, isItem = m.step(c) {
+		var key []byte
+		if class == objectClass {
+			key, c.rest = cut(m.syntax, c.rest)
+			c, _ = m.step(c)
+		}
+		c.rest = m.addValue(c.rest, m.addItem(t, key, c.index))
+	}
+	return c.rest
+}
+
+var typesInInterface = [...]reflect.Type{listClass: reflect.TypeFor[[]any](), objectClass: reflect.TypeFor[map[string]any]()}
+
+// addItem adds the room for an item of a t, and returns its type. key is nil in a list. count includes the item,
+// and in an object the keys too.
+func (m *meter) addItem(t reflect.Type, key []byte, count int) reflect.Type {
+	switch kind := t.Kind(); {
+	case kind == reflect.Slice && key == nil:
+		m.Bytes += int(t.Elem().Size())
+		if t.Elem().Kind() == reflect.Struct {
+			m.Structs++
+		}
+	case kind == reflect.Map && key != nil:
+		slot := int(t.Key().Size() + t.Elem().Size())
+		m.Bytes += slot
+		if count == 2 { // the first entry
+			m.Bytes += spareMapSlots * min(slot, maxInlineSlot)
+		}
+	case kind == reflect.Struct && key != nil:
+		if key[0] == cborText|cborIndefinite { // the name comes in chunks, which no encoder of ours writes
+			m.Bytes += MaxDecodedBytes + 1
+		}
+		return fieldsOf(t).find(m.name(key))
+	case kind == reflect.Struct: // the option toarray of CBOR
+		return fieldsOf(t).at(count - 1)
+	}
+	return elemTypeOf(t)
+}
+
+// structFields has the types of a struct's fields, by all names that a codec may use for them.
+type structFields struct {
+	byName, byFoldedName map[string]reflect.Type
+	inOrder              []reflect.Type
+	embeddedBytes        int // of the structs that it embeds by pointers
+}
+
+var structFieldsCache sync.Map // of reflect.Type to *structFields
+
+func fieldsOf(t reflect.Type) *structFields {
+	if cached, ok := structFieldsCache.Load(t); ok {
+		return cached.(*structFields)
+	}
+	all := &structFields{byName: map[string]reflect.Type{}, byFoldedName: map[string]reflect.Type{}}
+	for _, f := range reflect.VisibleFields(t) {
+		if f.Anonymous && f.Type.Kind() == reflect.Pointer {
+			all.embeddedBytes += int(f.Type.Elem().Size())
+		}
+		if f.IsExported() && !f.Anonymous && tagOf(CBOR, f) != "-" {
+			all.inOrder = append(all.inOrder, f.Type)
+		}
+		all.byFoldedName[foldName(f.Name)] = f.Type
+		for _, c := range []Codec{JSON, CBOR} {
+			name, _, _ := strings.Cut(tagOf(c, f), ",")
+			all.byName[cmp.Or(name, f.Name)] = f.Type
+			all.byFoldedName[foldName(name)] = f.Type
+		}
+	}
+	structFieldsCache.Store(t, all)
+	return all
+}
+
+func foldName(name string) string { return strings.ToUpper(strings.ToLower(name)) }
+
+func (s *structFields) find(name []byte) reflect.Type {
+	if t := s.byName[string(name)]; t != nil {
+		return t
+	}
+	return s.byFoldedName[foldName(string(name))]
+}
+
+func (s *structFields) at(i int) reflect.Type {
+	if i < len(s.inOrder) {
+		return s.inOrder[i]
+	}
+	return nil
+}
