@@ -17,6 +17,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/rpc"
 )
 
@@ -94,7 +95,7 @@ func TestPagesHaveTheBytesOfTheReleases(t *testing.T) {
 func TestDamagedPageFailsOnlyItsKey(t *testing.T) {
 	s := newShelves()
 	bubble(t, 1, []actor.Registered{s}, func(t *testing.T, c *chainmailtest.Cluster) {
-		ctx, self := t.Context(), member.Of(c.Any())
+		ctx := t.Context()
 		must(s.fill.Ask(ctx, c, "good", actor.None{}))
 		good := firstPages(t, c, "shelf")
 		delete(good, "Name") // it is unique
@@ -114,11 +115,11 @@ func TestDamagedPageFailsOnlyItsKey(t *testing.T) {
 		} {
 			bad, damaged := fmt.Sprint("bad", i), maps.Clone(good)
 			damaged[x.page] = []byte(x.data)
-			must(self.Restore(ctx, "shelf", bad, damaged, true))
+			must(restoretest.Key(ctx, c.Any(), "shelf", bad, damaged, true))
 			if n, err := s.read.Ask(ctx, c, bad, actor.None{}); !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), x.want) {
 				t.Errorf("%q in %q: got %d and %v, want a failure with %q", x.data, x.page, n, err, x.want)
 			}
-			must(self.Restore(ctx, "shelf", bad, good, true))
+			must(restoretest.Key(ctx, c.Any(), "shelf", bad, good, true))
 			for _, key := range []string{"good", bad} {
 				if n, err := s.read.Ask(ctx, c, key, actor.None{}); n != 6 || err != nil {
 					t.Errorf("%q in %q: got %d and %v from %s after the repair, want 6", x.data, x.page, n, err, key)
@@ -126,7 +127,7 @@ func TestDamagedPageFailsOnlyItsKey(t *testing.T) {
 			}
 		}
 
-		must(self.Restore(ctx, kinds.KV, "k", map[string][]byte{"v": []byte("old"), "@expiry": {1}}, true))
+		must(restoretest.Key(ctx, c.Any(), kinds.KV, "k", map[string][]byte{"v": []byte("old"), "@expiry": {1}}, true))
 		if value, _, err := c.Any().KV().Get(ctx, "k"); !errors.Is(err, rpc.ErrFailed) {
 			t.Errorf("got %q and %v with a damaged TTL, want a failure", value, err)
 		}
@@ -157,7 +158,7 @@ func TestDamagedKeyHidesNoOtherFromWatchers(t *testing.T) {
 		must(s.fill.Ask(t.Context(), c, "good", actor.None{}))
 		pages := firstPages(t, c, "shelf")
 		pages["Name"] = []byte{0xff}
-		must(member.Of(c.Any()).Restore(t.Context(), "shelf", "bad", pages, false))
+		must(restoretest.Key(t.Context(), c.Any(), "shelf", "bad", pages, false))
 		hasFailed := map[string]bool{}
 		for e, err := range s.WatchAll(t.Context(), c, "", rpc.WithProgress()) {
 			if e.Progress {

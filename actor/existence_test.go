@@ -11,6 +11,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -75,11 +76,11 @@ func TestZeroStateExists(t *testing.T) {
 		must(w.set.Ask(ctx, c, "emptied", 0))
 		time.Sleep(time.Minute) // a key without a state would be forgotten by now
 		w.wantExists(t, c, "emptied", true, "after a write of zero")
-		if got := must(member.Of(c.Any()).Restore(ctx, "wallet", "emptied", saved.Pages, false)); got != kinds.Kept {
+		if got := must(restoretest.Key(ctx, c.Any(), "wallet", "emptied", saved.Pages, false)); got != kinds.Kept {
 			t.Errorf("restore without overwrite: got result %d, want the newer state to be kept", got)
 		}
 		must(w.set.Ask(ctx, c, "emptied", 100))
-		if got := must(member.Of(c.Any()).Restore(ctx, "wallet", "emptied", saved.Pages, false)); got != kinds.Same {
+		if got := must(restoretest.Key(ctx, c.Any(), "wallet", "emptied", saved.Pages, false)); got != kinds.Same {
 			t.Errorf("restore of an equal state: got result %d, want the same state", got)
 		}
 

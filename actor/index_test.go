@@ -26,6 +26,7 @@ import (
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/syncx"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -393,7 +394,7 @@ func TestIndexAfterRestore(t *testing.T) {
 		setUser(t, c, "ada", user{Mail: "n", Age: 2}, nil)
 		setUser(t, c, "bob", user{Mail: "m", Age: 3}, nil)
 		for typ, x := range saved {
-			if got := must(member.Of(n).Restore(ctx, typ, x.Key, x.Pages,
+			if got := must(restoretest.Key(ctx, n, typ, x.Key, x.Pages,
 				true)); (got == kinds.Skipped) != (typ == "user.unique") {
 				t.Errorf("restore of %s: got result %d, want only the claim to be skipped", typ, got)
 			}

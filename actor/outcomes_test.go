@@ -22,6 +22,7 @@ import (
 	"chainmail/internal/machine"
 	"chainmail/internal/member"
 	"chainmail/internal/syncx"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -138,7 +139,7 @@ func TestOutcomesMoveUnderFaultsAndSnapshots(t *testing.T) {
 			}
 			restored := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
 			for _, k := range keys {
-				must(member.Of(restored.Any()).Restore(ctx, k.Type, k.Key, k.Pages, false))
+				must(restoretest.Key(ctx, restored.Any(), k.Type, k.Key, k.Pages, false))
 			}
 			x.wantEachOnce(t, fmt.Sprint("snapshot ", i), restored, int(made.Load()))
 		}

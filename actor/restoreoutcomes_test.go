@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -36,7 +37,7 @@ func saveType(t *testing.T, c *chainmailtest.Cluster, typ string) (keys []raw.Sa
 
 func restoreKeys(t *testing.T, c *chainmailtest.Cluster, keys []raw.SavedKey, overwrite bool) {
 	for _, k := range keys {
-		must(member.Of(c.Any()).Restore(t.Context(), k.Type, k.Key, k.Pages, overwrite))
+		must(restoretest.Key(t.Context(), c.Any(), k.Type, k.Key, k.Pages, overwrite))
 	}
 }
 

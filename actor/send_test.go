@@ -21,6 +21,7 @@ import (
 	"chainmail/internal/machine"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -310,7 +311,7 @@ func TestSnapshotsConserveMoney(t *testing.T) {
 			restored := chainmailtest.New(t, chainmailtest.Options{Types: options.Types, Members: 1})
 			must(0, restored.Any().Admin().Messages().Pause(ctx))
 			for _, x := range items {
-				must(member.Of(restored.Any()).Restore(ctx, "account", x.Key, x.Pages, false))
+				must(restoretest.Key(ctx, restored.Any(), "account", x.Key, x.Pages, false))
 				time.Sleep(time.Second)
 			}
 			must(0, restored.Any().Admin().Messages().Resume(ctx))
@@ -421,7 +422,7 @@ func TestRestoreKeepsMessagesOfDeletedKey(t *testing.T) {
 		must(m.take.Ask(ctx, c, "a", "saved"))
 		saved := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "mailer", Backup: true})).Items[0]
 		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"late"}, Delay: time.Hour, ThenDelete: true}))
-		must(member.Of(c.Any()).Restore(ctx, "mailer", "a", saved.Pages, false))
+		must(restoretest.Key(ctx, c.Any(), "mailer", "a", saved.Pages, false))
 		c.Skip(time.Hour)
 		m.want(t, c, "a", "saved")
 		m.want(t, c, "b", "late")

@@ -137,6 +137,6 @@ func TestBackupUnderLoad(t *testing.T) {
 		command(exitOK, "paused before", "snapshot", "restore", full, "ledger", "--http-addr", served(t, to[1]))
 	}
 	command(exitConflict, "--overwrite", "snapshot", "restore", full, "ledger", "busy0", "--http-addr", served(t, to[5]))
-	command(exitFailed, "no member has the types ledger", "snapshot", "restore", full,
+	command(exitOK, "restored as abandoned: ledger", "snapshot", "restore", full,
 		"--http-addr", served(t, chainmailtest.New(t, chainmailtest.Options{Members: 1})))
 }

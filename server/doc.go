@@ -48,7 +48,6 @@
 //	messages.go, workflow.go, topic.go      messages, workflow and topic
 //	snapshot.go, verify.go, restore.go      snapshot save and abort; verify; restore
 //	snapshotinput.go                        snapshots from standard input or from a bucket
-//	restorepause.go                         what a restore pauses
 //	backups.go                              snapshot list
 //	backupchoice.go                         the choice among scheduled backups
 //	kubernetes.go, kubeapi.go               what the Helm chart runs in its pods

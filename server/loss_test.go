@@ -56,12 +56,12 @@ func TestSnapshotWithoutLeaderFails(t *testing.T) {
 		s.expect("snapshot save "+file, exitOK)
 		s.Kill(1, 2) // each key keeps a majority, but Raft does not
 		rescued := file + uncoordinatedSuffix
-		s.expect("snapshot save --overwrite "+file, exitNoLeader, rescued, uncoordinatedRisk)
+		s.expect("snapshot save --overwrite "+file, exitNoLeader, rescued, "durable messages may be lost or run again")
 		s.expect("snapshot verify "+file, exitOK)
-		s.expect("snapshot verify "+rescued, exitFailed, uncoordinatedRisk, "kv")
+		s.expect("snapshot verify "+rescued, exitFailed, "durable messages may be lost or run again", "kv")
 
 		s = &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1})}
-		s.expect("snapshot restore "+rescued, exitFailed, "1 key restored", uncoordinatedRisk)
+		s.expect("snapshot restore "+rescued, exitFailed, "1 key restored", "durable messages may be lost or run again")
 		s.expect("kv get k", exitOK, "v")
 	})
 }

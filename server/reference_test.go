@@ -82,8 +82,9 @@ func TestPromisedCommands(t *testing.T) {
 	for _, m := range findInSource(t, "doc.go", exitCodeLine) {
 		promises.Add("exit "+m[1], "code")
 	}
-	// Most commands print the answer of a route. The others declare their output in this package.
-	for _, m := range findInSource(t, "*.go", jsonTag) {
+	// Most commands print the answer of a route. The others declare their output in this package, or in restore.
+	outputs := slices.Concat(findInSource(t, "*.go", jsonTag), findInSource(t, "../internal/restore/*.go", jsonTag))
+	for _, m := range outputs {
 		promises.Add("output ."+m[1], "field of --format json")
 	}
 	promises.Check(t, "../docs/reference/promised/commands.txt", *update)

@@ -17,6 +17,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/api"
 	"chainmail/internal/backup/destination"
+	"chainmail/internal/restore"
 	"chainmail/internal/snapshot"
 )
 
@@ -154,8 +155,8 @@ func (s *saveCommand) save(ctx context.Context, path string) (err error) {
 	}
 	s.client.FailFast = false // from now on, wait for members that restart
 	s.client.IsBulk = true
-	x := &content{File: file, Types: []typeContent{}}
-	s.saver.Count = x.add
+	x := &content{File: file, Summary: restore.Summary{Types: []restore.TypeSummary{}}}
+	s.saver.Count = x.Add
 	s.saver.Progress = func(keys, percent int) { s.progress("%d keys so far, about %d%%", keys, percent) }
 	err = s.writeOutput(file, func(w io.Writer) error {
 		_, err := s.saver.Save(ctx, s, s.running.Snapshot, w)
@@ -176,7 +177,7 @@ func (s *saveCommand) save(ctx context.Context, path string) (err error) {
 		return err
 	}
 	return fail(exitNoLeader, "save again when there is a leader; see: cluster status",
-		"%s was not saved, because there is no leader; %s has all keys, but after its restore %s", path, file, uncoordinatedRisk)
+		"%s was not saved, because there is no leader; %s has all keys, but after its restore %s", path, file, restore.UncoordinatedRisk)
 }
 
 // rescuePath returns where to save a snapshot without a leader. That is neither path nor a file of the base.
@@ -228,10 +229,9 @@ func (s *saveCommand) ReadChanges(ctx context.Context, q snapshot.Query) (snapsh
 
 // isOfOtherType reports whether k is a record of an actor whose type is not saved.
 func (s *saveCommand) isOfOtherType(k snapshot.Key) bool {
-	isOf := func(typ string) bool { return typ != protocol.OutcomeType && isSelected(k, []string{typ}) }
 	only := s.options.Only
 	isAllWanted := len(only) == 0 || len(s.saver.Head.SavedTypes) == 1
-	return k.Type == protocol.OutcomeType && !isAllWanted && !isOfAnyActor(k) && !slices.ContainsFunc(only, isOf)
+	return k.Type == protocol.OutcomeType && !isAllWanted && !restore.IsOfTypes(k, only)
 }
 
 // begin tells the cluster that a snapshot starts, so that the saved keys agree on durable

@@ -70,9 +70,7 @@ func TestPartialSnapshotsHaveOutcomes(t *testing.T) {
 		s.addOnce(0, 2*manyCalls)
 		s.expect("snapshot save --type counter "+mixed, exitOK, "\n@outcome", "counter@outcome")
 		s.expect("snapshot save --type kv --overwrite "+old, exitOK)
-		if x, err := new(cli).verify(old, nil, func(snapshot.Key) bool { return true }); err != nil || len(x.Types) > 0 {
-			t.Errorf("a snapshot of another type: got %+v, %v, want no keys", x, err)
-		}
+		s.expect("snapshot verify --format json "+old, exitOK, `"types": []`)
 
 		s = &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1})}
 		s.expect("snapshot restore "+mixed+" counter n", exitOK, "1 key restored", "outcome records restored")
@@ -105,7 +103,7 @@ func TestSnapshotWithoutItsRecordsIsNoSuccess(t *testing.T) {
 	})
 }
 
-// A restored run repeats a step with the same StepID. The restore has undone that step's call, so it runs again.
+// A restored run that is resumed repeats a step with the same StepID. The restore has undone that step's call, so it runs again.
 func TestRestoredRunRepeatsItsUndoneCall(t *testing.T) {
 	var s *scene
 	add := func(ctx workflow.Context, key string, amount int64) error {
@@ -130,8 +128,11 @@ func TestRestoredRunRepeatsItsUndoneCall(t *testing.T) {
 		s.expect("snapshot save "+file, exitOK)
 		s.Skip(2 * time.Second)
 		s.expect("counter get to", exitOK, "123")
-		s.expect("snapshot restore --overwrite --yes "+file, exitOK, "2 keys restored")
+		s.expect("snapshot restore --overwrite --yes "+file, exitOK, "2 keys restored", "1 run paused", "cluster workflow resume")
 		s.Skip(2 * time.Second)
+		s.expect("counter get to", exitOK, "100")
+		s.expect("workflow resume transfer run", exitOK)
+		s.Skip(0)
 		s.expect("counter get to", exitOK, "123")
 	})
 }

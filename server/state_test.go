@@ -16,6 +16,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -86,7 +87,7 @@ func TestActorsGetShowsContainersPageByPage(t *testing.T) {
 
 		// No handler can run on such a key, but an operator can find, see and delete it.
 		broken := map[string][]byte{"Cents": {0xff}, "Menu/bad": {0xff}, "Menu/good": {7}}
-		if _, err := member.Of(s.Any()).Restore(t.Context(), "shop", "0", broken, false); err != nil {
+		if _, err := restoretest.Key(t.Context(), s.Any(), "shop", "0", broken, false); err != nil {
 			t.Fatal(err)
 		}
 		s.expect("actors list shop", exitOK, "cannot be decoded", "9223372036854775807")
@@ -180,7 +181,7 @@ func TestActorsGetAndDeleteRespectRuns(t *testing.T) {
 			t.Fatal(err)
 		}
 		backup.Items[0].Pages["@hidden:steps/sleep"] = []byte{0xff}
-		if _, err := member.Of(s.Any()).Restore(t.Context(), "nap", "broken", backup.Items[0].Pages,
+		if _, err := restoretest.Key(t.Context(), s.Any(), "nap", "broken", backup.Items[0].Pages,
 			false); err != nil {
 			t.Fatal(err)
 		}
@@ -194,7 +195,7 @@ func TestActorsGetAndDeleteRespectRuns(t *testing.T) {
 		}
 
 		// A run that cannot be decoded cannot be indexed either.
-		if _, err := member.Of(s.Any()).Restore(t.Context(), "nap", "bad", map[string][]byte{"Run": {0xff}},
+		if _, err := restoretest.Key(t.Context(), s.Any(), "nap", "bad", map[string][]byte{"Run": {0xff}},
 			false); err != nil {
 			t.Fatal(err)
 		}
@@ -234,7 +235,7 @@ func TestActorsGetWarnsIfMigrateFails(t *testing.T) {
 	accounts := actor.NewType("account", actor.Options[account]{SchemaVersion: 1,
 		Migrate: func(*actor.PreviousState, *account) error { return errors.New("no exchange rate") }})
 	withTypes(t, func(t *testing.T, s *scene) {
-		if _, err := member.Of(s.Any()).Restore(t.Context(), "account", "a", map[string][]byte{"Cents": {7}},
+		if _, err := restoretest.Key(t.Context(), s.Any(), "account", "a", map[string][]byte{"Cents": {7}},
 			false); err != nil {
 			t.Fatal(err)
 		}

@@ -5,73 +5,27 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"chainmail/engine/protocol"
-	"chainmail/internal/actors/dedup"
-	"chainmail/internal/actors/due"
+	"chainmail/internal/restore"
 	"chainmail/internal/snapshot"
 )
 
-// content summarizes a snapshot: its header, and the number of keys and bytes of each type.
+// content is the output of "snapshot save" and "snapshot verify".
 type content struct {
 	File string `json:"file"`
-	snapshot.Head
-	Types []typeContent `json:"types"`
-
-	needsRecords bool // some key has moved outcomes to keys of protocol.OutcomeType, and they have not expired
-	hasImports   bool // some key is under dedup.ImportedPrefix
-
-	receivers map[protocol.Key]bool // of the calls that imported records have yet to send
+	restore.Summary
 }
 
-type typeContent struct {
-	Type  string `json:"type"`
-	Keys  int    `json:"keys"`
-	Bytes int    `json:"bytes"` // size of the keys' pages
-}
-
-func (x *content) add(k snapshot.Key) {
-	byType := func(t typeContent, typ string) int { return strings.Compare(t.Type, typ) }
-	i, found := slices.BinarySearchFunc(x.Types, k.Type, byType)
-	if !found {
-		x.Types = slices.Insert(x.Types, i, typeContent{Type: k.Type})
+// flawError returns the error for a flaw of the named snapshot, or nil.
+func flawError(file string, flaw error) error {
+	if f, ok := errors.AsType[*restore.FlawError](flaw); ok {
+		return fail(exitFailed, "use another snapshot if you have one", "%s %s", file, f.Flaw)
 	}
-	if moved := dedup.Outcome(k.Pages[dedup.MovedPage]); moved != nil && moved.ExpiresAt() > due.WallOf(time.Now()) {
-		x.needsRecords = true
-	}
-	x.hasImports = x.hasImports || dedup.IsImported(k.Type, k.Key)
-	if receiver, isPending := pendingCall(k); isPending {
-		if x.receivers == nil {
-			x.receivers = map[protocol.Key]bool{}
-		}
-		x.receivers[receiver] = true
-	}
-	x.Types[i].Keys++
-	x.Types[i].Bytes += snapshot.Size(k)
+	return flaw
 }
-
-func (x *content) hasType(matches func(typ string) bool) bool {
-	return slices.ContainsFunc(x.Types, func(t typeContent) bool { return matches(t.Type) })
-}
-
-// flaw returns an error if a restore of the snapshot may break guarantees, although it writes all keys.
-func (x *content) flaw() error {
-	const hint = "use another snapshot if you have one"
-	switch {
-	case x.Uncoordinated:
-		return fail(exitFailed, hint, "%s was saved without a leader, so %s", x.File, uncoordinatedRisk)
-	case x.needsRecords && !slices.Contains(x.SavedTypes, protocol.OutcomeType): // Chainmail 0.1.0, with --type
-		return fail(exitFailed, hint, "%s lacks some outcomes of idempotency keys, so their calls may run again", x.File)
-	}
-	return nil
-}
-
-const uncoordinatedRisk = "durable messages may be lost or run again, and so may calls with an idempotency key"
 
 // printContent prints x. aboutBase says whether the keys of its base are counted.
 func (c *cli) printContent(x *content, aboutBase string) error {
@@ -101,40 +55,21 @@ func snapshotVerifyCmd(c *cli) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		// Without a cluster, runs and cron jobs stay as they are. That changes no count of keys.
-		x, err := c.verify(path, func(_, _ string) bool { return false }, func(snapshot.Key) bool { return true })
+		in, err := c.openSnapshot(path)
 		if err != nil {
+			return badSnapshot(err)
+		}
+		defer in.Close()
+		summary, err := restore.Verify(in, func(keys int) { c.progress("%d keys verified so far", keys) })
+		if err != nil {
+			return badSnapshot(err)
+		}
+		if err := c.printContent(&content{path, *summary}, "included"); err != nil {
 			return err
 		}
-		if err := c.printContent(x, "included"); err != nil {
-			return err
-		}
-		return x.flaw()
+		return flawError(path, summary.Flaw())
 	}
 	return cmd
-}
-
-// verify reads, checks and converts a whole snapshot; see snapshot.Chain.Converted. It returns a summary
-// of the keys for which want returns true.
-func (c *cli) verify(path string, hasMethod snapshot.HasMethod, want func(snapshot.Key) bool) (*content, error) {
-	in, err := c.openSnapshot(path)
-	if err != nil {
-		return nil, badSnapshot(err)
-	}
-	defer in.Close()
-	x := &content{File: path, Head: in.Head, Types: []typeContent{}}
-	keys := 0
-	for k, err := range in.Converted(hasMethod) {
-		if err != nil {
-			return nil, badSnapshot(err)
-		}
-		keys++
-		c.progress("%d keys verified so far", keys)
-		if want(k) {
-			x.add(k)
-		}
-	}
-	return x, nil
 }
 
 func badSnapshot(err error) error {

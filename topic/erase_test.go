@@ -23,6 +23,7 @@ import (
 	"chainmail/internal/machine"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -229,7 +230,7 @@ func (s *people) storedCopy(k protocol.Key) map[string][]byte {
 func (s *people) restore(saved []raw.SavedKey) {
 	s.t.Helper()
 	for _, k := range saved {
-		_, err := member.Of(s.Any()).Restore(s.ctx(), k.Type, k.Key, k.Pages, true)
+		_, err := restoretest.Key(s.ctx(), s.Any(), k.Type, k.Key, k.Pages, true)
 		s.check(err)
 	}
 }

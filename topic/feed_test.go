@@ -15,6 +15,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -61,7 +62,7 @@ func TestKVFeed(t *testing.T) {
 		must(values.Put(ctx, key, nil, kv.WithTTL(time.Minute)))
 		c.Skip(time.Minute)
 		for _, want := range []kinds.Restored{kinds.Written, kinds.Same} {
-			if got := must(member.Of(c.Any()).Restore(ctx, "kv", key, saved, false)); got != want {
+			if got := must(restoretest.Key(ctx, c.Any(), "kv", key, saved, false)); got != want {
 				t.Errorf("the restore has returned %v, want %v", got, want)
 			}
 		}

@@ -20,6 +20,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -383,7 +384,7 @@ func TestRestoreIntoNewCluster(t *testing.T) {
 		wantError(t, c.Any().Admin().Messages().Pause(ctx), nil)
 		for typ, items := range saved {
 			for _, x := range items {
-				must(member.Of(c.Any()).Restore(ctx, typ, x.Key, x.Pages, true))
+				must(restoretest.Key(ctx, c.Any(), typ, x.Key, x.Pages, true))
 			}
 		}
 		wantError(t, c.Any().Admin().Messages().Resume(ctx), nil)
@@ -422,7 +423,7 @@ func TestSubscriberCannotPassSnapshot(t *testing.T) {
 		copyKey := func(typ string) {
 			q := raw.SnapshotQuery{Types: []string{typ}, Snapshot: snapshot}
 			x := must(member.Of(c.Any()).ReadSnapshot(ctx, q)).Keys[0]
-			must(member.Of(restored.Any()).Restore(ctx, typ, x.Key, x.Pages, false))
+			must(restoretest.Key(ctx, restored.Any(), typ, x.Key, x.Pages, false))
 		}
 		copyKey("log")
 		publish(t, log, c, 2, 3, 0)

@@ -16,6 +16,7 @@ import (
 	"chainmail/internal/machine"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/workflow"
@@ -162,7 +163,7 @@ func TestRestoredRunWaitsForARunningAttempt(t *testing.T) {
 				if name == "terminated" {
 					must(0, w.Terminate(t.Context(), c, "1"))
 				}
-				must(member.Of(c.Any()).Restore(t.Context(), "order", "1", saved.Pages, true))
+				must(restoretest.Key(t.Context(), c.Any(), "order", "1", saved.Pages, true))
 				time.Sleep(70 * time.Second)
 				awaitWait(t, c, w, "1", "compensations wait")
 				close(release)

@@ -14,6 +14,7 @@ import (
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/syncx"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/workflow"
@@ -364,7 +365,7 @@ func TestRepeatedCompensationJoinsItsOwnRun(t *testing.T) {
 		saved := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "order", Backup: true})).Items[0]
 		must(0, w.Cancel(ctx, c, "1"))
 		wantStatus(t, c, w, "1", workflow.Canceled, "")
-		must(member.Of(c.Any()).Restore(ctx, "order", "1", saved.Pages, true))
+		must(restoretest.Key(ctx, c.Any(), "order", "1", saved.Pages, true))
 		must(0, approved.Send(ctx, c, w, "1", "")) // takes a number, so that the tag differs
 		must(0, w.Cancel(ctx, c, "1"))
 		wantStatus(t, c, w, "1", workflow.Canceled, "")

@@ -41,8 +41,9 @@
 // program resumes it.
 //
 // Where a retry could do harm, the run waits for [Workflow.Resume] instead: if it was interrupted 10 times in
-// quick succession and may be killing its process, if the last attempt of a step has panicked, or if the
-// outcome of a call that it has to compensate is unknown. The reason of the pause says so.
+// quick succession and may be killing its process, if the last attempt of a step has panicked, if the
+// outcome of a call that it has to compensate is unknown, or if a restore has set it back. The reason of the
+// pause says so.
 //
 // Compensations are stored with their steps, so [Workflow.Cancel] needs no working function.
 //

@@ -63,6 +63,8 @@ const (
 	// before the next look at a full outbox.
 	commitTimeout = time.Minute
 	commitPause   = 200 * time.Millisecond
+	// restorePause is the pause before the next look at a restore that runs must wait for.
+	restorePause = time.Second
 )
 
 // execute is the background Run function of the workflow's actor type. It returns when the run
@@ -75,6 +77,11 @@ func (d *definition) execute(ctx context.Context) error {
 	for _, dependency := range x.host.Dependencies() {
 		if o, ok := dependency.(host.StepObserver); ok {
 			x.observer = o
+		}
+	}
+	for x.host.AwaitsRestore() {
+		if !syncx.Sleep(ctx, restorePause) {
+			return ctx.Err()
 		}
 	}
 	if started, ok := x.host.TakePassed().(loaded); ok {

@@ -186,6 +186,7 @@ func (t *turn) terminate() {
 // resume makes a paused or waiting run continue now. It also repeats the requests to child runs
 // and limits, which a restore or a declared loss may have undone, and the steps whose results are lost.
 func (t *turn) resume() {
+	t.renewDeadline()
 	t.Run.Pauses = 0
 	t.Run.Restarts = ""
 	for name, s := range t.openSteps {

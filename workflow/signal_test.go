@@ -12,6 +12,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )
@@ -163,7 +164,7 @@ func TestRestoreConfirmsNoLostSignal(t *testing.T) {
 		saved := must(member.Of(c.Any()).List(ctx, raw.ListQuery{Type: "order", Backup: true})).Items[0]
 		must(0, approved.Send(ctx, c, w, "1", "lost", rpc.WithIdempotencyKey("k")))
 		c.Skip(0)
-		must(member.Of(c.Any()).Restore(ctx, "order", "1", saved.Pages, true))
+		must(restoretest.Key(ctx, c.Any(), "order", "1", saved.Pages, true))
 		must(0, approved.Deliver(ctx, c, w, "1", "other"))
 		// The restore has undone the first outcome too, so the repeat is a new signal.
 		wantError(t, approved.Deliver(ctx, c, w, "1", "lost", rpc.WithIdempotencyKey("k")), workflow.ErrEnded)

@@ -158,6 +158,7 @@ func newDefinition(typ *actor.Type[state], o Options) *definition {
 	d.typ.HasWork = func(s any) bool { return s.(*state).hasWork() }
 	d.typ.CheckDelete = func(s any) error { return s.(*state).checkDelete() }
 	d.typ.OnRestore = func(s, replaced any) { s.(*state).inheritAttempts(replaced.(*state)) }
+	d.typ.Pause = func(s any) ([]string, bool) { return s.(*state).pauseRestored() }
 	actor.Index(typ, host.RunIndex, (*state).indexValues)
 	d.typ.Events = events
 	d.typ.IsLarge = true // see capacity.go

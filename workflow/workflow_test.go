@@ -19,6 +19,7 @@ import (
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/syncx"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/workflow"
@@ -409,7 +410,7 @@ func TestLimitBoundsAttempts(t *testing.T) {
 		}
 		want(t, "most attempts at once", most.Load(), 3)
 		c.Skip(0)
-		must(member.Of(c.Any()).Restore(ctx, "service", "all", saved.Pages, true)) // its holders have ended
+		must(restoretest.Key(ctx, c.Any(), "service", "all", saved.Pages, true)) // its holders have ended
 		c.Skip(2 * time.Minute)
 		want(t, "usage", must(limit.Usage(ctx, c)), workflow.Usage{Slots: 3})
 	}, w, limit)

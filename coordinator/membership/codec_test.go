@@ -70,6 +70,8 @@ func samples() map[string]membership.Command {
 		"rebuilt": {At: 17, Rebuilt: &membership.Build{Type: "account", Index: "mail", Number: 2}},
 		"restore": {At: 18, Delivery: &membership.DeliveryCommand{EndRestore: "q",
 			BeginRestore: &membership.RunningRestore{ID: "r", Types: []string{"account"}, Key: "ada", Began: 18}}},
+		"restore-types": {At: 19, Delivery: &membership.DeliveryCommand{
+			BeginRestore: &membership.RunningRestore{ID: "r", Continues: true, NewTypes: map[string]int{"cart": 5}}}},
 		"upgrade": {At: 15, Upgrade: &membership.Upgrade{To: 2}},
 	}
 }
@@ -120,7 +122,8 @@ func samplePlacement() *membership.Placement {
 		Schemas: map[string]int{"account": 1},
 		Delivery: membership.Delivery{Paused: true, Resumed: 4, ImportsUntil: 5, RaisedFrom: 2, RaisedTo: 4, BackupRetention: 6,
 			Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}},
-			Restores:  []membership.RunningRestore{{ID: "r", Types: []string{"account"}, Key: "ada", Began: 18}}}}
+			Restores:  []membership.RunningRestore{{ID: "r", Types: []string{"account"}, Key: "ada", Began: 18,
+				Continues: true, NewTypes: map[string]int{"cart": 5}}}}}
 }
 
 // golden compares data with a file in testdata. With -update, it writes the file if there is none.

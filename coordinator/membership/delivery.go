@@ -87,7 +87,7 @@ func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
 		d.Restores = nil
 		d.Resumed = p.Version + 1
 	case c.BeginRestore != nil && !d.HasRestore(c.BeginRestore.ID):
-		if r := d.beginRestore(*c.BeginRestore, at); r.Code != CodeOK {
+		if r := p.beginRestore(*c.BeginRestore, at); r.Code != CodeOK {
 			return r
 		}
 	case d.HasRestore(c.EndRestore):
@@ -107,7 +107,8 @@ func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
 	default:
 		return Result{Code: CodeUnchanged}
 	}
-	if p.Cluster() >= upgrade.LastingPlans {
+	hasNewTypes := len(p.Replicas) != len(p.old.Replicas) // their counts may alter a plan
+	if p.Cluster() >= upgrade.LastingPlans && !hasNewTypes {
 		if d.RaisedTo != p.Version {
 			d.RaisedFrom = p.Version
 		}

@@ -1,10 +1,12 @@
 package membership
 
 import (
+	"maps"
 	"slices"
 
 	"chainmail/internal/plural"
 	"chainmail/internal/view"
+	"chainmail/ring"
 )
 
 // RunningRestore is the pause of delivery for the keys that one restore writes. It never expires, because
@@ -14,6 +16,12 @@ type RunningRestore struct {
 	Types []string `json:"types,omitempty" since:"4"` // sorted; none stands for all
 	Key   string   `json:"key,omitempty" since:"4"`   // of the only type; "" stands for all
 	Began int64    `json:"began,omitempty" since:"4"` // Unix time in milliseconds
+
+	// Continues is set if the saved work goes on by itself after the restore; see Delivery.AwaitsRestore.
+	Continues bool `json:"continues,omitempty" since:"5"`
+	// NewTypes has the saved types that the cluster must register, with their replica counts as in Type. They are
+	// abandoned until a member has them. Only the command has this field.
+	NewTypes map[string]int `json:"new_types,omitempty" since:"5"`
 }
 
 // maxRestores bounds the size of the placement, and the search that each delivery makes.
@@ -46,9 +54,15 @@ func (d *Delivery) HasRestore(id string) bool {
 // HasPause reports whether an operator or a restore has paused delivery for any key.
 func (d *Delivery) HasPause() bool { return d.Paused || len(d.Restores) > 0 }
 
+// AwaitsRestore reports whether a new cluster is being restored from a whole snapshot.
+func (d *Delivery) AwaitsRestore() bool {
+	return slices.ContainsFunc(d.Restores, func(r RunningRestore) bool { return r.Continues })
+}
+
 // beginRestore adds the pause of a restore. It replaces one for the same keys, so that the repeat of an
 // interrupted restore ends that pause too.
-func (d *Delivery) beginRestore(r RunningRestore, at int64) Result {
+func (p *draft) beginRestore(r RunningRestore, at int64) Result {
+	d := &p.Delivery
 	others := slices.DeleteFunc(slices.Clone(d.Restores), r.HasSameKeys)
 	switch {
 	case r.ID == "" || len(r.ID) > maxRunningID:
@@ -57,7 +71,19 @@ func (d *Delivery) beginRestore(r RunningRestore, at int64) Result {
 		return invalid("the restore of a key names %d types; name one", len(r.Types))
 	case len(others) >= maxRestores:
 		return invalid("%d restores are running or were interrupted; finish some first", len(others))
+	case len(r.NewTypes) > maxTypes:
+		return invalid("a restore registers %d types; at most %d are allowed", len(r.NewTypes), maxTypes)
 	}
+	var types []Type
+	for _, name := range slices.Sorted(maps.Keys(r.NewTypes)) {
+		n := r.NewTypes[name]
+		if name == "" || n < Pinned || n > ring.MaxReplicas {
+			return invalid("a restore registers the type %.64q with %d replicas", name, n)
+		}
+		types = append(types, Type{Name: name, Replicas: n})
+	}
+	p.declareTypes(types) // each command for delivery raises the version
+	r.NewTypes = nil
 	r.Began = at
 	d.Restores = append(others, r)
 	return Result{}

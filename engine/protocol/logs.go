@@ -19,6 +19,8 @@ const (
 	ReadLogMethod = "@log"
 	// ReadSegmentMethod reads a segment. Its body begins with the name of the key that has the log.
 	ReadSegmentMethod = "@log.segment"
+	// ListsSegmentMethod asks the key of a log what it expects of a segment.
+	ListsSegmentMethod = "@log.lists"
 )
 
 // IsSegmentType reports whether the keys of a type are the segments of logs.

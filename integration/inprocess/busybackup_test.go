@@ -23,6 +23,7 @@ import (
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/internal/upgrade"
 	"chainmail/rpc"
@@ -202,7 +203,7 @@ func TestChainOfBusyKeys(t *testing.T) {
 		s.use(many/2, "SECRET", busy)
 		s.next("to be undone")
 		for _, k := range saved {
-			must(member.Of(s.Node(0)).Restore(t.Context(), k.Type, k.Key, k.Pages, true))
+			must(restoretest.Key(t.Context(), s.Node(0), k.Type, k.Key, k.Pages, true))
 		}
 		s.use(many/2, "SECRET", busy)
 		s.next("another branch")
@@ -315,7 +316,7 @@ func TestBackupOfBusyKeyUnderLoad(t *testing.T) {
 					outcomes++
 				}
 			}
-			must(member.Of(other.Node(0)).Restore(t.Context(), keys[0].Type, keys[0].Key, keys[0].Pages, true))
+			must(restoretest.Key(t.Context(), other.Node(0), keys[0].Type, keys[0].Key, keys[0].Pages, true))
 			counted := must(readMeter.Ask(t.Context(), other, "busy", actor.None{}))
 			t.Logf("file %d: %d outcomes of %d calls, from %d sent keys", i, outcomes, counted, sent)
 			if outcomes < counted || i > 0 && sent > 4000 {

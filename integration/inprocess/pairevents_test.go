@@ -16,6 +16,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -106,7 +107,7 @@ var rolloutPairs = map[string]func(*pair, string){
 		p.write(key, edit{Add: 1})
 		saved, newer := p.backup("card", key, 0), map[string][]byte{kinds.SchemaPage: []byte("1")}
 		p.next()
-		_, err := member.Of(p.Node(0)).Restore(p.ctx, "card", key, newer, true)
+		_, err := restoretest.Key(p.ctx, p.Node(0), "card", key, newer, true)
 		p.wantError("a restore of the later version during the rollout", err, rpc.ErrRejected)
 		p.next()
 		p.write(key, edit{Add: 2})
@@ -325,7 +326,7 @@ var lossPairs = map[string]func(*pair, string){
 		p.write(key, edit{Add: 2})
 		saved := p.backup("card", key, 0)
 		p.next()
-		p.want("a restore without overwrite", must(member.Of(p.Any()).Restore(p.ctx, "card", key, saved, false)),
+		p.want("a restore without overwrite", must(restoretest.Key(p.ctx, p.Any(), "card", key, saved, false)),
 			kinds.Kept)
 		p.restore("card", key, saved)
 		p.wantSum(key, 3)

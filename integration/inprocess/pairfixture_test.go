@@ -20,6 +20,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/internal/transfer"
 	"chainmail/rpc"
@@ -343,7 +344,7 @@ func (p *pair) backup(typ, key string, snapshot uint64) map[string][]byte {
 }
 
 func (p *pair) restore(typ, key string, pages map[string][]byte) {
-	must(member.Of(p.Any()).Restore(p.ctx, typ, key, pages, true))
+	must(restoretest.Key(p.ctx, p.Any(), typ, key, pages, true))
 }
 
 // operate posts an operator's request to a member, and returns the body of the answer.

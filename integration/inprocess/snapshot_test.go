@@ -15,6 +15,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -44,7 +45,7 @@ func restoreAll(t *testing.T, from, to *chainmailtest.Cluster, typ string, overw
 		}
 		for _, x := range p.Items {
 			after = x.Key
-			done, err := member.Of(to.Any()).Restore(t.Context(), typ, x.Key, x.Pages, overwrite)
+			done, err := restoretest.Key(t.Context(), to.Any(), typ, x.Key, x.Pages, overwrite)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -115,12 +116,12 @@ func TestRestoreKeepsNewerStates(t *testing.T) {
 	}
 	for i, want := range []kinds.Restored{kinds.Same, kinds.Kept, kinds.Same} {
 		x := saved.Items[i]
-		if got, err := member.Of(c.Any()).Restore(ctx, "alarm", x.Key, x.Pages, false); got != want || err != nil {
+		if got, err := restoretest.Key(ctx, c.Any(), "alarm", x.Key, x.Pages, false); got != want || err != nil {
 			t.Errorf("restore %s: %d, want %d; %v", x.Key, got, want, err)
 		}
 	}
 	x := saved.Items[1]
-	if got, err := member.Of(c.Any()).Restore(ctx, "alarm", x.Key, x.Pages, true); got != kinds.Written || err != nil {
+	if got, err := restoretest.Key(ctx, c.Any(), "alarm", x.Key, x.Pages, true); got != kinds.Written || err != nil {
 		t.Errorf("%d %v", got, err)
 	}
 	if n, err := set.Ask(ctx, c, "b", time.Hour); n != 2 || err != nil {
@@ -181,7 +182,7 @@ func TestManyIdempotencyKeysOfOneKey(t *testing.T) {
 	for page := (raw.SnapshotPage{More: true}); page.More; {
 		page = must(member.Of(from.Any()).ReadSnapshot(ctx, raw.SnapshotQuery{Types: []string{"tally"}, From: page.Next}))
 		for _, k := range page.Keys {
-			must(member.Of(to.Any()).Restore(ctx, k.Type, k.Key, k.Pages, false))
+			must(restoretest.Key(ctx, to.Any(), k.Type, k.Key, k.Pages, false))
 		}
 	}
 	check("after a restore", to)

@@ -16,6 +16,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -25,7 +26,7 @@ func save(t *testing.T, from *chainmailtest.Cluster, typ string) (restore func(t
 	items := must(member.Of(from.Any()).List(t.Context(), raw.ListQuery{Type: typ, Limit: 1000, Backup: true})).Items
 	return func(to *chainmailtest.Cluster) {
 		for _, x := range items {
-			must(member.Of(to.Any()).Restore(t.Context(), typ, x.Key, x.Pages, true))
+			must(restoretest.Key(t.Context(), to.Any(), typ, x.Key, x.Pages, true))
 		}
 	}
 }

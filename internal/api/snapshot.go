@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,14 +13,12 @@ import (
 
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
-	"chainmail/internal/actors/dedup"
-	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/batch"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/restore"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/upgrade"
 	"chainmail/ring"
@@ -98,15 +97,8 @@ type RestoreRequest struct {
 // RestoreOptions say what a restore may do.
 type RestoreOptions = kinds.RestoreOptions
 
-// Restored is the result of restoring keys from a snapshot: how many were written, already had the
-// same state, or kept a different one.
-type Restored struct {
-	Written int `json:"written"` // set to the state in the snapshot
-	Same    int `json:"same"`    // already had that state
-	// Kept has the indexes of the keys that have a different state, and were kept because Overwrite was
-	// not set or DryRun was.
-	Kept []int `json:"kept,omitempty"`
-}
+// Restored is the result of restoring a batch of keys.
+type Restored = restore.Restored
 
 // SnapshotRef holds the ID of a snapshot (backup) in progress, with which a client reads its keys
 // and ends it.
@@ -160,30 +152,23 @@ func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 	return sendBody(h.long.budget, w, r, http.StatusOK, binaryMedia, page.Append(nil))
 }
 
-// CheckRestore returns an error unless a cluster with the cluster version have may store pages of
-// the version want.
-func CheckRestore(want, have int) error {
-	if want <= have {
-		return nil
+// RestoreProblem converts the errors of package restore that have a code of their own.
+func RestoreProblem(err error) error {
+	switch _, isVersion := errors.AsType[*restore.VersionError](err); {
+	case isVersion:
+		p := problem("cluster-version", "%v", err)
+		p.Hint = "upgrade all members, and run: cluster upgrade finalize"
+		return p
+	case errors.Is(err, restore.ErrPauseEnded):
+		return problem("stale", "%v", err)
+	case errors.Is(err, restore.ErrLagging):
+		return problem("unavailable", "%v", err)
 	}
-	p := problem("cluster-version", "nothing was restored, because the snapshot needs cluster version %d, "+
-		"and the cluster has version %d", want, have)
-	p.Hint = "upgrade all members, and run: cluster upgrade finalize"
-	return p
+	return err
 }
 
-// checkPageVersion is CheckRestore for this cluster.
-func (h *actorHandlers) checkPageVersion(ctx context.Context, want int) error {
-	log := coordinator.Of(h.node)
-	if want <= log.Placement().Cluster() {
-		return nil
-	}
-	// A member that has just started has not applied its Raft log yet.
-	p, err := log.LeaderPlacement(ctx)
-	if err != nil {
-		return problem("unavailable", "member %s cannot learn the cluster version: %v", h.node.ID(), err)
-	}
-	return CheckRestore(want, p.Cluster())
+func (h *actorHandlers) restorer() restore.Member {
+	return restore.OnMember(member.Of(h.node), h.node.Admin().Limits().Queued)
 }
 
 func (h *actorHandlers) beginRestore(ctx context.Context, _ *http.Request, q membership.RunningRestore) (struct{}, error) {
@@ -194,99 +179,30 @@ func (h *actorHandlers) endRestore(ctx context.Context, _ *http.Request, q membe
 	return struct{}{}, member.Of(h.node).EndRestore(ctx, q.ID)
 }
 
-// checkPause returns an error if a restore has lost its pause. Messages would then reach keys that it overwrites.
-func (h *actorHandlers) checkPause(ctx context.Context, id string) error {
-	log := coordinator.Of(h.node)
-	if id == "" || log.Placement().Delivery.HasRestore(id) {
-		return nil
-	}
-	p, err := log.LeaderPlacement(ctx) // this member's may not have the pause yet
-	switch {
-	case err != nil:
-		return problem("unavailable", "member %s cannot learn whether delivery is paused: %v", h.node.ID(), err)
-	case !p.Delivery.HasRestore(id):
-		return problem("stale", "an operator has resumed delivery, or another restore of the same keys has begun")
-	}
-	return nil
-}
-
 // restore writes a batch of keys from a snapshot. It is safe to repeat.
 func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreRequest) (Restored, error) {
-	if err := h.checkPageVersion(ctx, q.ClusterVersion.number()); err != nil {
-		return Restored{}, err
-	}
-	if err := h.checkPause(ctx, q.Pause); err != nil {
-		return Restored{}, err
-	}
 	var call calls.Call
 	if err := readCallOptions(r, &call); err != nil {
 		return Restored{}, err
-	}
-	if q.DryRun {
-		call = calls.Call{} // a request ID would be written to each key's dedup table
 	}
 	keys, err := snapshot.Unpack(q.Keys, batch.MaxKeys)
 	if err != nil {
 		return Restored{}, problem("bad-request", "%v", err)
 	}
-	for _, k := range keys {
-		// No program registers the types of records, but every member can store them.
-		typ := protocol.Key{Type: k.Type}.Actor().Type
-		if !h.types.has(typ) && typ != protocol.OutcomeType {
-			return Restored{}, h.types.missing(typ, "", h.types.unknownType(typ))
-		}
+	b := restore.Batch{Keys: keys, Options: q.RestoreOptions, ClusterVersion: q.ClusterVersion.number(), Pause: q.Pause}
+	if err := h.restorer().Prepare(ctx, b); err != nil {
+		return Restored{}, RestoreProblem(err)
 	}
-	if !q.DryRun {
-		if err := announceImports(ctx, member.Of(h.node), keys); err != nil {
-			return Restored{}, err
-		}
-	}
-	outcomes := make([]kinds.Restored, len(keys))
-	err = batch.Write(ctx, h.node.Admin().Limits().Queued, len(keys), func(ctx context.Context, i int) (err error) {
-		c := call
-		c.Key = protocol.Key{Type: keys[i].Type, Name: keys[i].Key}
-		outcomes[i], err = calls.Restore(ctx, calls.Of(h.node), c, keys[i].Pages, q.RestoreOptions)
-		return err
-	})
+	out, err := h.restorer().WritePrepared(ctx, b, calls.Of(h.node), call)
 	// Only with Overwrite could a repeat replace what callers have written meanwhile.
 	if err != nil && q.Overwrite && !q.DryRun {
 		return Restored{}, partialBatchError(err)
 	}
-	var out Restored
-	for i, x := range outcomes {
-		switch x {
-		case kinds.Written:
-			out.Written++
-		case kinds.Same:
-			out.Same++
-		case kinds.Kept:
-			out.Kept = append(out.Kept, i)
-		}
-	}
 	return out, err
 }
 
-// announceImports makes all owners look for the imported records among keys, until those expire.
-func announceImports(ctx context.Context, self *member.Self, keys []snapshot.Key) error {
-	var until due.Wall
-	for _, k := range keys {
-		if dedup.IsImported(k.Type, k.Key) {
-			until = max(until, dedup.ImportExpiresAt(k.Pages, due.Wall(self.Wall())))
-		}
-	}
-	if uint64(until) <= self.Coordinator.Placement().Delivery.ImportsUntil {
-		return nil
-	}
-	// Without the added hour, most batches would need a new placement.
-	return self.ControlDelivery(ctx, membership.DeliveryCommand{ImportsUntil: uint64(until.Add(time.Hour))})
-}
-
-const (
-	// firstRestoreTimeout is the timeout of the first attempt to restore a batch. restoreTimeout
-	// is the timeout for all attempts together.
-	firstRestoreTimeout = 10 * time.Second
-	restoreTimeout      = 2 * time.Minute
-)
+// firstRestoreTimeout is the timeout of the first attempt to restore a batch.
+const firstRestoreTimeout = 10 * time.Second
 
 // Snapshot returns a page of a snapshot. It fails if the cluster has a higher version than the given one.
 func (c *Client) Snapshot(ctx context.Context, q snapshot.Query, clusterVersion int) (snapshot.Page, error) {
@@ -320,10 +236,10 @@ func (c *Client) Restore(ctx context.Context, keys []snapshot.Key, clusterVersio
 		return err
 	}
 	if !o.Overwrite || o.DryRun { // it may then run twice, so it can be repeated for longer than the dedup table lasts
-		err = c.withGrowingTimeout(ctx, firstRestoreTimeout, restoreTimeout, send)
+		err = c.withGrowingTimeout(ctx, firstRestoreTimeout, restore.WriteTimeout, send)
 		return out, err
 	}
-	ctx, done := context.WithTimeout(ctx, restoreTimeout)
+	ctx, done := context.WithTimeout(ctx, restore.WriteTimeout)
 	defer done()
 	err = send(ctx)
 	return out, err

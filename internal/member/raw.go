@@ -7,9 +7,6 @@ import (
 
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/protocol"
-	"chainmail/internal/actors/calls"
-	"chainmail/internal/actors/kinds"
 	"chainmail/internal/raw"
 )
 
@@ -52,15 +49,6 @@ func (s *Self) EndSnapshot(ctx context.Context, snapshot uint64) error {
 		return nil
 	}
 	return s.ControlDelivery(ctx, membership.DeliveryCommand{EndSnapshot: running[i].ID})
-}
-
-// Restore sets the state of a key to pages from ReadSnapshot, or from a list with Backup. The owner
-// commits the pages like any other write. Unless overwrite is true, a key that already has a state
-// is left unchanged.
-func (s *Self) Restore(ctx context.Context, typ, key string, pages map[string][]byte,
-	overwrite bool) (kinds.Restored, error) {
-	c := calls.Call{Request: protocol.Request{Key: protocol.Key{Type: typ, Name: key}}}
-	return calls.Restore(ctx, s, c, pages, kinds.RestoreOptions{Overwrite: overwrite})
 }
 
 // ControlDelivery proposes cmd, and waits until this member's placement reflects it.

@@ -103,3 +103,11 @@ const RateDebts = 5
 // BackupSchedule is the cluster version from which the placement records that backups are scheduled. An older
 // member would not apply that command.
 const BackupSchedule = 5
+
+// HeldWork is the cluster version whose binaries hold the saved work of a restore for an operator. That stores
+// nothing new, so a restore asks for it as soon as all members support the version. An older owner refuses the request.
+const HeldWork = 5
+
+// RestoredTypes is the cluster version from which a restore registers the saved types that no member has. An older
+// member would refuse their keys.
+const RestoredTypes = 5

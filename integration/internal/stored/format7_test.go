@@ -55,14 +55,16 @@ func TestFormat7OpenCallsAndChildrenRestore(t *testing.T) {
 	c.want("restore of a missing key fails", true)(restore("till", "missing") != nil, nil)
 
 	must(t, restore("till", "busy"))
+	c.want("till/busy while its calls are held", 1)(total("busy")())
+	c.want("till that was not named", rpc.ErrNotFound)(total(shop.RefusingTill)())
+
+	c = startEmpty(t, facts, shop.Format7Types())
+	c.world.Open()
+	must(t, restore("--overwrite", "--yes"))
 	c.want("call that had not run", 3)(shop.Add.Ask(c.ctx, c, "busy", 2, key("stored")))
 	c.want("call whose answer was in a cursor", 1)(shop.Add.Ask(c.ctx, c, "busy", 1, key("ran")))
 	c.want("key of a stored call", rpc.ErrKeyReused)(shop.Add.Ask(c.ctx, c, "busy", 9, key("stored")))
 	c.want("till/busy", 3)(total("busy")())
-	c.awaitMessages(admin.MessageQuery{})
-	c.want("till that was not named", rpc.ErrNotFound)(total(shop.RefusingTill)())
-
-	must(t, restore("--overwrite", "--yes"))
 	c.await("call that was refused in a cursor, without a repeat", 4, total(shop.RefusingTill))
 	c.want("its repeat", 4)(shop.Add.Ask(c.ctx, c, shop.RefusingTill, 4, key("refused")))
 	c.want("call that was refused", 1)(shop.Write.Ask(c.ctx, c, "closed", shop.LineThatWaits, key("refused")))
@@ -89,36 +91,40 @@ func TestFormat7CallsStayWithTheirEffects(t *testing.T) {
 	dir, facts := extract(t, format7, "pebble")
 	c := startEmpty(t, facts, shop.Format7Types())
 	c.world.Open()
-	save := func(typ, file string) {
-		must(t, shop.Command(c.Node, "snapshot", "save", "--type", typ, filepath.Join(dir, file)))
+	save := func(file string, flags ...string) {
+		must(t, shop.Command(c.Node, append([]string{"snapshot", "save", filepath.Join(dir, file)}, flags...)...))
 	}
 	overwrite := func(file string, only ...string) {
 		args := []string{"snapshot", "restore", "--overwrite", "--yes", filepath.Join(dir, file)}
 		must(t, shop.Command(c.Node, append(args, only...)...))
 	}
+	wantTotal := func(when string, want int) {
+		t.Helper()
+		c.awaitMessages(admin.MessageQuery{Type: "@outcome"})
+		c.want("till/busy "+when, shop.Till{Total: want})(shop.GetTill.Ask(c.ctx, c, "busy", none))
+	}
 	wantEachOnce := func(after string) {
 		t.Helper()
 		c.want("call that had not run, "+after, 3)(shop.Add.Ask(c.ctx, c, "busy", 2, rpc.WithIdempotencyKey("stored")))
 		c.want("call that had run, "+after, 1)(shop.Add.Ask(c.ctx, c, "busy", 1, rpc.WithIdempotencyKey("ran")))
-		c.awaitMessages(admin.MessageQuery{})
-		c.want("till/busy "+after, shop.Till{Total: 3})(shop.GetTill.Ask(c.ctx, c, "busy", none))
+		wantTotal(after, 3)
 	}
 
 	must(t, shop.Command(c.Node, "messages", "pause"))
-	overwrite("paused.snap", "till", "busy")
-	save("till", "pending.snap")
-	save("@outcome", "records.snap")
+	overwrite("paused.snap")
+	save("pending.snap")
+	save("records.snap", "--type", "@outcome")
 	must(t, shop.Command(c.Node, "messages", "resume"))
 	wantEachOnce("after the first restore")
-	save("till", "completed.snap")
-	overwrite("paused.snap", "till", "busy")
-	wantEachOnce("after the second restore")
+	save("completed.snap")
 	overwrite("records.snap")
-	wantEachOnce("after a restore without the receiver")
+	wantTotal("after a restore without the receiver", 3)
+	overwrite("paused.snap", "till", "busy")
+	wantTotal("while the calls are held", 1)
 
-	c = startEmpty(t, facts, shop.Format7Types())
-	c.world.Open()
 	for _, file := range []string{"completed.snap", "pending.snap"} {
+		c = startEmpty(t, facts, shop.Format7Types())
+		c.world.Open()
 		overwrite(file)
 		wantEachOnce("after a restore of " + file)
 	}

@@ -15,12 +15,10 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/coordinator"
-	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/logs"
-	internalmember "chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/restore"
 	"chainmail/internal/syncx"
 )
 
@@ -210,8 +208,7 @@ func (f *featureRun) editChats(ctx context.Context) {
 		case saved == nil || r.rnd.IntN(2) == 0:
 			saved = now
 		default:
-			pause := membership.RunningRestore{ID: coordinator.NewKey(), Types: []string{chatType}, Key: pick(r.rnd, "", w.key)}
-			f.restoreChat(pause, saved, r.rnd.IntN(4) > 0)
+			f.restore(saved, restore.Options{Type: chatType, Key: pick(r.rnd, "", w.key), Overwrite: r.rnd.IntN(4) > 0})
 		}
 	}
 }
@@ -229,30 +226,6 @@ func (w *world) saveChat(n *chainmail.Node, key string) (saved []raw.SavedKey, _
 		}
 	}
 	return saved, err
-}
-
-// restoreChat restores a chat as the command does. The other workloads check that its pause fails none of their calls.
-func (f *featureRun) restoreChat(pause membership.RunningRestore, saved []raw.SavedKey, overwrite bool) {
-	do := func(what string, try func(context.Context, *internalmember.Self) error) {
-		f.retry(what, healTimeout, func(ctx context.Context) error {
-			n := f.node(rand.Int())
-			if n == nil {
-				return errNoMember
-			}
-			return try(ctx, internalmember.Of(n))
-		})
-	}
-	do("pause for a restore", func(ctx context.Context, m *internalmember.Self) error { return m.BeginRestore(ctx, pause) })
-	for _, k := range saved {
-		do("restore "+k.Type, func(ctx context.Context, m *internalmember.Self) error {
-			_, err := m.Restore(ctx, k.Type, k.Key, k.Pages, overwrite)
-			if err != nil && !notRun(err) {
-				<-ctx.Done() // until then, it could undo a later change
-			}
-			return err
-		})
-	}
-	do("end a restore", func(ctx context.Context, m *internalmember.Self) error { return m.EndRestore(ctx, pause.ID) })
 }
 
 // checkDelivered returns an error if the chat, which is the first of the saved keys, has messages.

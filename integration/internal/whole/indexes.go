@@ -16,6 +16,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	internalmember "chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/rpc"
 	"chainmail/topic"
 )
@@ -126,7 +127,7 @@ func (w *worker) writeIndexed(n *chainmail.Node) {
 			_ = actor.CBOR.Unmarshal(log.saved["Name"], &log.restoredName) // each saved state has one
 			w.f.restored.Store(w.key, true)
 			w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
-				if _, err := internalmember.Of(n).Restore(ctx, p.typ.Name(), w.key, log.saved, true); err != nil {
+				if _, err := restoretest.Key(ctx, n, p.typ.Name(), w.key, log.saved, true); err != nil {
 					return errors.New(err.Error()) // the member may be stopping
 				}
 				return nil

@@ -16,7 +16,9 @@ import (
 	"chainmail/internal/actors/dedup"
 	internalmember "chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/restore"
 	"chainmail/internal/syncx"
+	"chainmail/internal/test/restoretest"
 	"chainmail/rpc"
 )
 
@@ -84,7 +86,7 @@ func (c *cashier) run(ctx context.Context) {
 				c.saved = append(c.saved, keys)
 			}
 		case k <= 2 && len(c.saved) > 0:
-			if c.restoreSome(ctx, n) != nil { // it may take effect at any time, so the kiosk is given up
+			if c.restoreSome(ctx, n) != nil { // its delete may take effect at any time, so the kiosk is given up
 				left = 0
 			}
 		default:
@@ -124,10 +126,7 @@ func takeSnapshot(ctx context.Context, n *chainmail.Node, types ...string) (keys
 
 // restoreSome restores the kiosk or its whole type. Sometimes it deletes the kiosk first.
 func (c *cashier) restoreSome(ctx context.Context, n *chainmail.Node) error {
-	key, keys := protocol.Key{Type: kiosks.Name(), Name: c.key}, slices.Clone(pick(c.rnd, c.saved...))
-	if c.rnd.IntN(4) > 0 {
-		keys = slices.DeleteFunc(keys, func(k raw.SavedKey) bool { return protocol.Key{Type: k.Type, Name: k.Key}.Actor() != key })
-	}
+	key, keys := protocol.Key{Type: kiosks.Name(), Name: c.key}, pick(c.rnd, c.saved...)
 	isSaved := slices.ContainsFunc(keys, func(k raw.SavedKey) bool { return k.Type == key.Type && k.Key == key.Name })
 	if isSaved && c.rnd.IntN(3) == 0 {
 		q := protocol.Request{Key: key, Method: protocol.DeleteMethod}
@@ -135,13 +134,26 @@ func (c *cashier) restoreSome(ctx context.Context, n *chainmail.Node) error {
 			return err
 		}
 	}
-	overwrite := c.rnd.IntN(3) > 0
-	for _, k := range slices.Backward(keys) { // records follow their actors, and must be restored first
-		if _, err := internalmember.Of(n).Restore(ctx, k.Type, k.Key, k.Pages, overwrite); err != nil {
-			return err
-		}
-	}
+	c.w.restore(keys, restore.Options{Type: key.Type, Key: pick(c.rnd, "", key.Name, key.Name), Overwrite: c.rnd.IntN(3) > 0})
 	return nil
+}
+
+// restore runs a restore until it has ended, as an operator would.
+func (w *world) restore(saved []raw.SavedKey, o restore.Options) {
+	w.retry("restore "+o.Type, healTimeout, func(ctx context.Context) error {
+		running := w.running()
+		if len(running) == 0 {
+			return errNoMember
+		}
+		_, err := restoretest.Run(ctx, running[rand.IntN(len(running))].node, saved, o)
+		if errors.Is(err, restore.ErrNotInSnapshot) {
+			return nil
+		}
+		if err != nil && !notRun(err) {
+			<-ctx.Done() // until then, it could undo a later change
+		}
+		return err
+	})
 }
 
 // restoreEverything takes the whole cluster back to a snapshot. The models of the callers and workers cannot
@@ -173,20 +185,7 @@ func (c *cashier) restoreEverything() {
 	})
 	sellUpTo(kioskOrders)
 	changeChat()
-	do("pause delivery", n.Admin().Messages().Pause)
-	slices.Reverse(keys)
-	isSegment := func(k raw.SavedKey) bool { return protocol.IsSegmentType(k.Type) }
-	segments := slices.DeleteFunc(slices.Clone(keys), func(k raw.SavedKey) bool { return !isSegment(k) })
-	for _, k := range append(slices.DeleteFunc(keys, isSegment), segments...) { // a segment asks its key
-		restore := func(ctx context.Context) error {
-			_, err := internalmember.Of(n).Restore(ctx, k.Type, k.Key, k.Pages, true)
-			return err
-		}
-		if !do("restore everything", restore) {
-			return
-		}
-	}
-	do("resume delivery", n.Admin().Messages().Resume)
+	c.w.restore(keys, restore.Options{Overwrite: true})
 	sellUpTo(kioskOrders)
 	c.w.checkChat()
 }

@@ -20,6 +20,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	internalmember "chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/rpc"
 )
 
@@ -284,7 +285,7 @@ func (w *worker) restore(n *chainmail.Node) {
 	}
 	restore := func() error {
 		return w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
-			_, err := internalmember.Of(n).Restore(ctx, typ, w.key, saved.pages, overwrite)
+			_, err := restoretest.Key(ctx, n, typ, w.key, saved.pages, overwrite)
 			if errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, rpc.ErrUnknownOutcome) {
 				return errors.New(err.Error()) // the member may be stopping
 			}

@@ -12,6 +12,7 @@ import (
 	"chainmail/actor"
 	internalmember "chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )
@@ -186,7 +187,7 @@ func (w *worker) driveSaga(n *chainmail.Node) {
 		}
 		if t.saved != nil {
 			t.isRestored = true
-			internalmember.Of(n).Restore(ctx, "saga", t.id, t.saved, true)
+			restoretest.Key(ctx, n, "saga", t.id, t.saved, true)
 		} else if page, _ := internalmember.Of(n).List(ctx,
 			raw.ListQuery{Type: "saga", Prefix: t.id, Backup: true}); len(page.Items) > 0 {
 			t.saved = page.Items[0].Pages

@@ -141,7 +141,7 @@ func Builtin(ctx context.Context, h Holder, typ, key, method string, body []byte
 
 // Restore restores one key from a snapshot, by replacing its state with pages as far as o allows. c has
 // only the key and, for a retry, its request ID.
-func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, o kinds.RestoreOptions) (kinds.Restored, error) {
+func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, o kinds.RestoreOptions) (kinds.RestoreAnswer, error) {
 	c.Method = protocol.RestoreMethod
 	c.Shown = "restore"
 	c.Body = kinds.AppendRestore(nil, pages, o)
@@ -149,7 +149,7 @@ func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, o k
 	c.Idempotent = !o.DryRun
 	r, err := s.Do(ctx, c)
 	if err != nil {
-		return 0, err
+		return kinds.RestoreAnswer{}, err
 	}
 	return kinds.ParseRestored(r.Body)
 }

@@ -43,7 +43,7 @@
 //	branch B                               | restore | 0, 1  the restore closes A
 //
 // So the result depends neither on clocks, nor on the order in which keys are restored. The records of an
-// actor that keeps its state do no harm. If a deleted actor keeps newer messages, see [KeepOutcomes].
+// actor that keeps its state do no harm.
 //
 // # Erasures
 //

@@ -2,8 +2,6 @@ package dedup
 
 import (
 	"bytes"
-	"slices"
-	"strings"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
@@ -34,32 +32,6 @@ func MergeOutcomes(state, saved protocol.Pages) (changes []protocol.Change) {
 		}
 	}
 	return changes
-}
-
-// KeepOutcomes returns the saved pages of an actor together with its outcomes of the writes with the given
-// stamps. If it lacks one of those, any of its records may have it. They all go on counting then, because no
-// call may run twice.
-func KeepOutcomes(state, saved protocol.Pages, stamps map[string]bool) protocol.Pages {
-	if len(stamps) == 0 {
-		return saved
-	}
-	var kept, branches []protocol.Page
-	for p := range state.Under(protocol.OutcomePrefix, "") {
-		switch {
-		case isBranchPage(p.Name):
-			branches = append(branches, *p)
-		case stamps[Outcome(p.Data).stamp().String()]:
-			kept = append(kept, *p)
-		}
-	}
-	if len(kept) < len(stamps) {
-		kept = append(kept, branches...)
-	}
-	kept = slices.DeleteFunc(kept, func(p protocol.Page) bool { return !isLater(p.Name, p.Data, saved) })
-	// Of two pages with one name, the kept one comes first, and stays.
-	all := append(kept, saved.All()...)
-	slices.SortStableFunc(all, func(a, b protocol.Page) int { return strings.Compare(a.Name, b.Name) })
-	return protocol.NewPages(slices.CompactFunc(all, func(a, b protocol.Page) bool { return a.Name == b.Name }))
 }
 
 // isLater reports whether others lack the page of an outcome or a branch, or have an earlier one.

@@ -5,6 +5,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 )
 
 // deletedByOperator is the reason with which runDelete ends an activation.
@@ -57,11 +58,22 @@ func (h *Host) runRemoval(d *Type, e *protocol.Execute) *protocol.Executed {
 	return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return run(d, e) }))
 }
 
-// runAbandoned runs a request for a key whose type no program has any more. An operator can delete or erase
-// the key. Everything else waits, because the type may return.
-func (h *Host) runAbandoned(e *protocol.Execute) *protocol.Executed {
-	if e.Method == protocol.DeleteMethod || e.Method == protocol.EraseMethod {
+// runAbandoned runs a request for a key whose type no program has any more. An operator can delete, erase or
+// restore the key. Everything else waits, because the type may return. It returns as Run does.
+func (h *Host) runAbandoned(e *protocol.Execute, done func(*protocol.Executed)) *protocol.Executed {
+	switch {
+	case e.Method == protocol.DeleteMethod || e.Method == protocol.EraseMethod:
 		return h.runRemoval(nil, e)
+	case e.Method == protocol.RestoreMethod && protocol.IsSegmentType(e.Key.Type):
+		return h.goRun(e, done, func() *protocol.Executed { return h.restoreAbandonedSegment(e) })
+	case e.Method == protocol.RestoreMethod:
+		return h.restore(nil, e)
+	case e.Method == protocol.ListsSegmentMethod:
+		x, err := logs.RunKey(e)
+		if err != nil {
+			return failed(e, err)
+		}
+		return x
 	}
 	x := failed(e, protocol.Errorf(protocol.AppUnavailable, "no member has the type of %s any more; "+
 		"start one with it, or delete the key", e.Key))

@@ -172,7 +172,9 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 	case e.Method == protocol.MoveOutcomesMethod: // also before the expiry, because it frees room too
 		return h.finishWrite(e, h.runMoveOutcomes(e))
 	case !h.hasType(e.Key.Type) && h.cfg.Caller.Placements.Placement().IsAbandoned(e.Key.Type):
-		return h.runAbandoned(e)
+		return h.runAbandoned(e, done)
+	case e.Method == protocol.DueMethod && h.placement().Delivery.AwaitsRestore(): // the core wakes the key again
+		return e.Outcome()
 	case e.IsReadOnly && due.IsExpired(e.State, h.Now): // the key must be deleted first, which is a write
 		return needsEpoch(e)
 	case due.IsExpired(e.State, h.Now) && !messages.DelaysExpiry(e.State):
@@ -357,53 +359,6 @@ func checkAnswer(k protocol.Key, method string, body []byte) error {
 			"return it in parts", method, k, len(body), maximum)
 	}
 	return nil
-}
-
-// restore replaces a key's state with one from a backup, and ends the activation that holds the
-// old state. d is nil for a built-in type.
-func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
-	version := 0
-	if d != nil {
-		version = d.SchemaVersion
-		if d.isDerived { // claims are made again when the restored keys are indexed
-			return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Skipped)}}
-		}
-	}
-	x := h.replaceState(e, func() *protocol.Executed {
-		x := kinds.RunRestore(e, version, h.Now(), messages.NewerSends)
-		if d != nil && d.OnRestore != nil && len(x.Changes) > 0 && e.State.HasState() {
-			x.Changes = append(x.Changes, d.amendRestore(e.State, x.Changes)...)
-		}
-		return x
-	})
-	h.addChangeMessages(e, x)
-	hasIndexes := d != nil && len(d.indexes) > 0
-	if hasIndexes && len(x.Changes) > 0 {
-		// Index the key now. If this message is lost, BuildIndexes finds the key by a scan.
-		q := protocol.Request{Key: e.Key, Method: convertMethod}
-		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(protocol.Result))
-	}
-	return x
-}
-
-// amendRestore returns what OnRestore adds to the changes of a restore.
-func (d *Type) amendRestore(before protocol.Pages, changes []protocol.Change) []protocol.Change {
-	// A state that cannot be decoded must not fail the restore, which may be its repair.
-	defer func() { _ = recover() }()
-	pages := map[string][]byte{}
-	for _, c := range changes {
-		if !c.Delete {
-			pages[c.Name] = c.Data
-		}
-	}
-	restored, err := d.load(protocol.PagesFrom(pages))
-	replaced, replacedErr := d.load(before)
-	if err != nil || replacedErr != nil {
-		return nil
-	}
-	d.OnRestore(restored.ptr.Interface(), replaced.ptr.Interface())
-	added, _ := restored.takeChanges(nil)
-	return added
 }
 
 // replaceState runs an operator's write, which bypasses the actor, at most once.

@@ -48,6 +48,9 @@ type Type struct {
 	// OnRestore may add entries to the containers of a state that a restore puts in the place of
 	// another. It may be nil.
 	OnRestore func(state, replaced any)
+	// Pause makes a saved state wait for an operator, if it would repeat work. It returns the reminders that the
+	// restore must then leave out. It may be nil.
+	Pause func(state any) (reminders []string, isPaused bool)
 
 	// Package topic sets these fields.
 	Topic   any   // its own definition, for the HTTP API
@@ -186,8 +189,7 @@ func TypesOf[D Definer](types []D) (out []*Type, err error) {
 		if d.hasUniqueIndex() {
 			registered = append(registered, d.claims)
 		}
-		// If Migrate removes a log, a new cluster still needs the type in order to restore an earlier snapshot.
-		if hasLog(d.plan) || d.err == nil && hasLog(d.earlierFields()) {
+		if hasLog(d.plan) {
 			registered = append(registered, newSegmentType(d))
 		}
 		for _, d := range registered {

@@ -29,7 +29,7 @@ func TestBodiesHaveTheBytesOfTheReleases(t *testing.T) {
 }
 
 func TestDamagedAnswerIsAnError(t *testing.T) {
-	for _, b := range [][]byte{nil, {5}, {1, 1}} {
+	for _, b := range [][]byte{nil, {7}, {1, 1}} {
 		if got, err := ParseBool(b); err == nil {
 			t.Errorf("ParseBool(%v): got %t, want an error", b, got)
 		}

@@ -11,6 +11,7 @@ import (
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/binenc"
+	"chainmail/internal/upgrade"
 )
 
 // Restored tells what a restore from a snapshot has done with one key.
@@ -22,14 +23,38 @@ const (
 	Same                        // it had that state already
 	Kept                        // it has a different state, and overwrite was not set
 	Skipped                     // it is derived from other keys, and is rebuilt when they are restored
+	Expired                     // the TTL of the saved state has passed
+	Erased                      // the key was erased after the snapshot
 )
 
-// ParseRestored decodes the answer to a restore.
-func ParseRestored(b []byte) (Restored, error) {
-	if len(b) != 1 || Restored(b[0]) < Written || Restored(b[0]) > Skipped {
-		return 0, fmt.Errorf("cannot decode an answer of %d bytes as the result of a restore", len(b))
+// Held counts the saved work that waits for an operator; see RestoreOptions.Hold.
+type Held struct{ DeadLetters, PausedRuns int }
+
+// RestoreAnswer is the answer to the restore of one key.
+type RestoreAnswer struct {
+	Restored
+	Held
+}
+
+func (a RestoreAnswer) encode() []byte {
+	b := []byte{byte(a.Restored)}
+	if a.Held == (Held{}) {
+		return b
 	}
-	return Restored(b[0]), nil
+	return binenc.AppendNumber(binenc.AppendNumber(b, uint64(a.DeadLetters)), uint64(a.PausedRuns))
+}
+
+// ParseRestored decodes the answer to a restore.
+func ParseRestored(b []byte) (RestoreAnswer, error) {
+	r := binenc.NewReader(b)
+	a := RestoreAnswer{Restored: Restored(r.Byte())}
+	if r.More() {
+		a.Held = Held{DeadLetters: int(r.Number()), PausedRuns: int(r.Number())}
+	}
+	if !r.Whole() || a.Restored < Written || a.Restored > Erased {
+		return RestoreAnswer{}, fmt.Errorf("cannot decode an answer of %d bytes as the result of a restore", len(b))
+	}
+	return a, nil
 }
 
 // RestoreOptions say what a restore may do. The zero value restores only keys that have no state.
@@ -37,11 +62,20 @@ type RestoreOptions struct {
 	Overwrite bool `json:"overwrite,omitempty"` // also replace a state that differs
 	// DryRun changes nothing. The result is then Kept for a state that differs, also with Overwrite.
 	DryRun bool `json:"dry_run,omitempty"`
+	// Hold makes the saved work that may have run wait for an operator. It needs upgrade.HeldWork.
+	Hold bool `json:"hold,omitempty"`
 }
+
+// holdMark follows the other options if Hold is set. An older owner reads it as a page without a name, and
+// refuses the request.
+const holdMark = "\x00\x00"
 
 // AppendRestore encodes the request that restores a key to the pages that it had in a snapshot.
 func AppendRestore(b []byte, pages map[string][]byte, o RestoreOptions) []byte {
 	b = binenc.AppendBool(binenc.AppendBool(b, o.Overwrite), o.DryRun)
+	if o.Hold {
+		b = append(b, holdMark...)
+	}
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		b = binenc.Append(binenc.Append(b, name), pages[name])
 	}
@@ -53,6 +87,10 @@ func ParseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool
 	r := binenc.NewReader(body)
 	o.Overwrite = r.Byte() == 1
 	o.DryRun = r.Byte() == 1
+	o.Hold = bytes.HasPrefix(r.Rest(), []byte(holdMark))
+	if o.Hold {
+		r.Take(uint64(len(holdMark)))
+	}
 	for size := 0; r.More(); {
 		p := protocol.Page{Name: r.Text(), Data: r.Bytes()}
 		size += protocol.PageSize(p.Name, p.Data) // checked here, because tiny pages take much memory
@@ -65,44 +103,57 @@ func ParseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool
 	return pages, o, !r.Bad() && len(pages) > 0
 }
 
-// NewerSends is the type of messages.NewerSends, whose package is above this one.
-type NewerSends func(state, saved protocol.Pages) (stamps map[string]bool)
-
-// RunRestore restores a key to the pages from a snapshot, which the message of e carries. It
-// rejects pages with a schema version above maxVersion.
+// Restore is the restore of one key to the pages from a snapshot.
 //
 // The outcomes of idempotency keys go with the state. A key that gets the saved state gets the saved
-// outcomes in place of its own, and a key that keeps another state gets none. A key that keeps newer
-// messages also keeps the outcomes of the calls that have sent them.
+// outcomes in place of its own, and a key that keeps another state gets none.
 //
 // The saved pages of indexes are dropped, because another key may have taken a unique value since. The key
 // keeps its terms, but counts as unindexed until the runner has brought them up to date.
-func RunRestore(e *protocol.Execute, maxVersion int, now due.Wall, newerSends NewerSends) *protocol.Executed {
-	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Reason: "restored"}
+type Restore struct {
+	RestoreOptions
+	Saved protocol.Pages
+	// Live has the pages of the key that Saved is compared with, and replaces. Its other messages stay.
+	Live      protocol.Pages
+	Held      Held // of Saved
+	MaxSchema int  // pages with a higher schema version are rejected
+	Now       due.Wall
+
+	e *protocol.Execute
+}
+
+// NewRestore returns the restore that the message of e asks for.
+func NewRestore(e *protocol.Execute, now due.Wall) (Restore, error) {
 	pages, o, ok := ParseRestore(e.Body)
 	if !ok {
-		x.AppCode = protocol.AppInvalid
-		x.Text = "the message does not have the pages of a snapshot"
-		return x
+		return Restore{}, protocol.Errorf(protocol.AppInvalid, "the message does not have the pages of a snapshot")
 	}
 	saved := protocol.NewPages(slices.DeleteFunc(pages, func(p protocol.Page) bool { return IsIndexPage(p.Name) }))
+	return Restore{RestoreOptions: o, Saved: saved, Live: e.State, Now: now, e: e}, nil
+}
+
+// Run returns the outcome of the restore.
+func (r *Restore) Run() *protocol.Executed {
+	e := r.e
+	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Reason: "restored"}
 	// Pages that cannot be decoded are restored as they are. Only the calls of their key fail.
-	if have, _ := SchemaVersion(saved.Data(SchemaPage)); have > maxVersion {
+	if have, _ := SchemaVersion(r.Saved.Data(SchemaPage)); have > r.MaxSchema {
 		x.AppCode, x.Text = protocol.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, "+
-			"and the members have version %d; upgrade them first", e.Key, have, maxVersion)
+			"and the members have version %d; upgrade them first", e.Key, have, r.MaxSchema)
 		return x
 	}
-	result, changes := planRestore(e, saved, o, now, newerSends)
-	x.Body = []byte{byte(result)}
-	if !o.DryRun {
-		x.Changes = append(changes, restoreToken(e, saved, changes, now)...)
+	result, changes := r.plan()
+	x.Body = r.answer(result).encode()
+	if !r.DryRun {
+		x.Changes = append(changes, restoreToken(e, r.Saved, changes, r.Now)...)
 		due.Update(e, x)
 	}
-	if result == Written && !o.DryRun {
+	isWritten := result == Written || result == Expired && len(changes) > 0
+	if isWritten && !r.DryRun {
 		// Stop the activation if anything may have run on the old state, or if there is work to
 		// start. Otherwise keep it: if it ended before the slowest replica has acknowledged, it
 		// would offer the copy to all, which would take a third of a restore's processor time.
-		hasWork := protocol.IsActive(saved) || hasMessages(e.State) || saved.HasPrefix(protocol.MessagePrefix)
+		hasWork := protocol.IsActive(r.Saved) || hasMessages(e.State) || hasMessages(r.Saved)
 		x.Stop = e.Seq != 1 || hasWork
 	} else {
 		// The state is unchanged, so an activation that was already running can go on.
@@ -111,67 +162,101 @@ func RunRestore(e *protocol.Execute, maxVersion int, now due.Wall, newerSends Ne
 	return x
 }
 
-// planRestore decides what a restore does with a key, and returns the changes of its state and its outcomes.
-func planRestore(e *protocol.Execute, saved protocol.Pages, o RestoreOptions, now due.Wall, newerSends NewerSends,
-) (Restored, []protocol.Change) {
-	hasState := e.State.HasState()
-	existed := saved.HasState() || saved.HasPrefix(protocol.MessagePrefix)
-	_, tokenErr := LastToken(e.State)
-	isSame := tokenErr == nil && isEqual(e.State, saved.All(), o.Overwrite) // isEqual ignores a token that needs repair
+func (r *Restore) answer(result Restored) RestoreAnswer {
+	isReplaced := result == Written || result == Kept && r.DryRun && r.Overwrite
 	switch {
-	case protocol.IsRecordType(e.Key.Type) && hasState:
+	case isReplaced || result == Same && r.IsSame(): // then an earlier attempt has held the work
+		return RestoreAnswer{result, r.Held}
+	case result == Expired && !r.Hold && r.e.Cluster < upgrade.HeldWork: // the sender may not know that result
+		return RestoreAnswer{Restored: Skipped}
+	}
+	return RestoreAnswer{Restored: result}
+}
+
+// IsSame reports whether the key has the saved pages already.
+func (r *Restore) IsSame() bool {
+	_, tokenErr := LastToken(r.Live)
+	return tokenErr == nil && isEqual(r.Live, r.Saved.All(), r.Overwrite) // isEqual ignores a token that needs repair
+}
+
+// plan decides what the restore does with its key, and returns the changes of its state and its outcomes.
+func (r *Restore) plan() (Restored, []protocol.Change) {
+	live, saved := r.Live, r.Saved
+	hasState := live.HasState()
+	existed := saved.HasState() || hasMessages(saved)
+	switch isSame := r.IsSame(); {
+	case protocol.IsRecordType(r.e.Key.Type) && hasState:
 		// The actor may keep its state, and then needs what the record has now.
-		if !o.Overwrite || !dedup.MustReplaceRecord(e.Key, e.State, saved, now) {
+		if !r.Overwrite || !dedup.MustReplaceRecord(r.e.Key, live, saved, r.Now) {
 			return Same, nil
 		}
+	case due.IsExpired(saved, func() due.Wall { return r.Now }):
+		return Expired, r.planExpired()
 	case !existed && hasState:
 		return Same, nil // a key that was created since stays as it is
 	case !existed:
-		changes := dedup.MergeOutcomes(e.State, saved)
+		changes := dedup.MergeOutcomes(live, saved)
 		if len(changes) == 0 {
 			return Same, nil
 		}
 		return Written, changes
-	case isSame && o.Overwrite:
+	case isSame && r.Overwrite:
 		// Later calls may have cancelled each other out, or have changed only other keys.
-		return Same, dedup.ReplaceOutcomes(e.State, saved)
+		return Same, dedup.ReplaceOutcomes(live, saved)
 	case isSame:
-		return Same, dedup.MergeOutcomes(e.State, saved)
-	case !o.Overwrite && (hasState || hasMessages(e.State) && !saved.HasState()):
-		// If neither has a state, only the messages differ, and the key's own are the newer ones.
-		return Kept, nil
-	case o.DryRun && o.Overwrite && (hasState || hasMessages(e.State)):
-		// This is how a dry run reports what would be overwritten; see RestoreOptions.DryRun.
+		return Same, dedup.MergeOutcomes(live, saved)
+	case (!r.Overwrite || r.DryRun) && (hasState || r.hasNewerMessages()):
+		// The messages of a deleted key are the effects of calls, whose outcomes must stay with them. This is
+		// also how a dry run reports what would be overwritten; see RestoreOptions.DryRun.
 		return Kept, nil
 	}
-	if !o.Overwrite {
-		// The key keeps its messages, so a repeat of a call that has sent one would send it twice.
-		saved = dedup.KeepOutcomes(e.State, saved, newerSends(e.State, saved))
-	}
-	return Written, append(replaceState(e.State, saved, o), dedup.ReplaceOutcomes(e.State, saved)...)
+	return Written, r.replace()
 }
 
-// replaceState returns the changes that give a key its saved state and messages.
-func replaceState(state, saved protocol.Pages, o RestoreOptions) []protocol.Change {
-	changes := []protocol.Change{{Delete: true}}
-	keepsMessages := hasMessages(state) && !o.Overwrite // the key was deleted, and they are newer than the saved ones
-	if !keepsMessages {
-		// Messages outlive a delete of the state, so each has to be removed.
-		for p := range state.Under(protocol.MessagePrefix, "") {
-			changes = append(changes, protocol.Change{Name: p.Name, Delete: true})
+// planExpired returns the changes for a saved key whose TTL has passed. They never remove a live state.
+func (r *Restore) planExpired() (changes []protocol.Change) {
+	switch {
+	case r.Hold:
+		return nil
+	case !r.Live.HasState() && !hasMessages(r.Live):
+		// The key expires as it would have in the saved cluster: after its earlier reminders, and with an event in its feed.
+		return r.replace()
+	}
+	for p := range r.Saved.Under(protocol.MessagePrefix, "") { // they outlive the state
+		if _, exists := r.Live.Data(p.Name); !exists {
+			changes = append(changes, protocol.Change{Name: p.Name, Data: p.Data})
 		}
 	}
+	return append(changes, dedup.MergeOutcomes(r.Live, r.Saved)...)
+}
+
+func (r *Restore) hasNewerMessages() bool {
+	for p := range r.Live.Under(protocol.MessagePrefix, "") {
+		if data, _ := r.Saved.Data(p.Name); !bytes.Equal(data, p.Data) {
+			return true
+		}
+	}
+	return false
+}
+
+// replace returns the changes that give the key its saved state, messages and outcomes.
+func (r *Restore) replace() []protocol.Change {
+	changes := []protocol.Change{{Delete: true}}
+	// Messages outlive a delete of the state, so each has to be removed.
+	for p := range r.Live.Under(protocol.MessagePrefix, "") {
+		changes = append(changes, protocol.Change{Name: p.Name, Delete: true})
+	}
 	// This omits the wake-up time, which due.Update computes from the pages that the key ends up with.
-	for p := range saved.Each() {
-		if protocol.IsStatePage(p.Name) || strings.HasPrefix(p.Name, protocol.MessagePrefix) && !keepsMessages {
+	for p := range r.Saved.Each() {
+		if protocol.IsStatePage(p.Name) || strings.HasPrefix(p.Name, protocol.MessagePrefix) {
 			changes = append(changes, protocol.Change{Name: p.Name, Data: p.Data})
 		}
 	}
 	// The key keeps its current terms, which the delete above would remove.
-	for p := range state.Under(protocol.TermPrefix, "") {
+	for p := range r.Live.Under(protocol.TermPrefix, "") {
 		changes = append(changes, protocol.Change{Name: p.Name, Data: p.Data})
 	}
-	return changes
+	return append(changes, dedup.ReplaceOutcomes(r.Live, r.Saved)...)
 }
 
 func hasMessages(pages protocol.Pages) bool { return pages.HasPrefix(protocol.MessagePrefix) }

@@ -14,14 +14,18 @@ func TestRestoreBoundsPages(t *testing.T) {
 	restore := func(body []byte) (*protocol.Execute, *protocol.Executed) {
 		e := &protocol.Execute{MaxStateBytes: protocol.MaxStateBytes, MaxNameBytes: protocol.DefaultName}
 		e.Body = body
-		return e, RunRestore(e, 0, 0, func(_, _ protocol.Pages) map[string]bool { return nil })
+		r, err := NewRestore(e, 0)
+		if err != nil {
+			return e, nil
+		}
+		return e, r.Run()
 	}
 	tiny := []byte{0, 0}
 	for i := 0; i <= protocol.MaxKeyBytes/protocol.PageSize("00000", nil); i++ {
 		tiny = binenc.Append(binenc.Append(tiny, fmt.Sprintf("%05x", i)), "")
 	}
-	if _, x := restore(tiny); x.AppCode != protocol.AppInvalid {
-		t.Errorf("tiny pages: got code %d, want %d", x.AppCode, protocol.AppInvalid)
+	if _, x := restore(tiny); x != nil {
+		t.Errorf("tiny pages: got %d changes, want an error", len(x.Changes))
 	}
 	for length, want := range map[int]protocol.Code{1 << 10: protocol.CodeOK, 2 << 10: protocol.CodeRejected} {
 		pages := map[string][]byte{protocol.DeadLetterPrefix + strings.Repeat("n", length): nil}

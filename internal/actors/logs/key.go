@@ -15,10 +15,10 @@ import (
 // The internal methods of logs, besides those of package protocol. All begin with protocol.ReadLogMethod. The
 // reply to a durable message has the method of that message.
 const (
-	storeMethod  = "@log.store"  // body: the generation, the first offset, 1 for a new segment, and the batches
-	dropMethod   = "@log.drop"   // body and answer: a sweep
-	redactMethod = "@log.redact" // body and answer: a sweep
-	listsMethod  = "@log.lists"  // body: the name of a segment; answer: a listing
+	storeMethod  = "@log.store"                // body: the generation, the first offset, 1 for a new segment, and the batches
+	dropMethod   = "@log.drop"                 // body and answer: a sweep
+	redactMethod = "@log.redact"               // body and answer: a sweep
+	listsMethod  = protocol.ListsSegmentMethod // body: the name of a segment; answer: a listing
 	// OwnReadMethod is protocol.ReadSegmentMethod for the key's own handlers. It bypasses interceptors.
 	OwnReadMethod = "@log.own"
 )

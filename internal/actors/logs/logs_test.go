@@ -27,6 +27,7 @@ import (
 	"chainmail/internal/machine"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -190,7 +191,7 @@ func (s *scene) resume() { wantError(s.t, s.Any().Admin().Messages().Resume(s.ct
 
 func (s *scene) restore(keys []raw.SavedKey, overwrite bool) {
 	for _, k := range keys {
-		must(member.Of(s.Any()).Restore(s.ctx(), k.Type, k.Key, k.Pages, overwrite))
+		must(restoretest.Key(s.ctx(), s.Any(), k.Type, k.Key, k.Pages, overwrite))
 	}
 }
 
@@ -567,7 +568,7 @@ func TestKillAtEachStep(t *testing.T) {
 			s.do(key, appending(7, 1, size))
 			for _, k := range saved {
 				if k.Key == key || strings.HasPrefix(k.Key, logs.SegmentPrefix(key)) {
-					must(member.Of(s.Node(1)).Restore(s.ctx(), k.Type, k.Key, k.Pages, true))
+					must(restoretest.Key(s.ctx(), s.Node(1), k.Type, k.Key, k.Pages, true))
 				}
 			}
 			return 0, 1

@@ -2,6 +2,7 @@ package messages
 
 import (
 	"fmt"
+	"strings"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/due"
@@ -59,6 +60,9 @@ func Explain(sender, receiver protocol.Key, id string) protocol.Request {
 	return controlRequest(receiver, &controlBody{Op: opExplain, ID: id, Peer: peer{sender}})
 }
 
+// TopicPrefix followed by the name of a topic is the method of its subscribers.
+const TopicPrefix = "topic:"
+
 var discarded = Outcome{AppCode: protocol.AppUnknown, Text: "an operator has discarded the request; it may have taken effect"}
 
 // control handles a maintenance request to a key. It reads the key's pages for a snapshot,
@@ -90,15 +94,17 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 				e.Key, b.ID)
 		}
 		out.remove(page)
-		if b.Op == opRetry {
-			m, _, err := Parse(page, data)
-			if err != nil {
-				return env.undecodable(e, err)
-			}
+		switch m, _, err := Parse(page, data); {
+		case b.Op == opRetry && err != nil:
+			return env.undecodable(e, err)
+		case b.Op == opRetry:
 			// Both fields describe the failure. A time in the future would also delay the message.
 			m.At = 0
 			m.Error = ""
 			out.Send(m)
+		case protocol.IsInternal(m.OnFailure) && !strings.HasPrefix(m.Method, TopicPrefix):
+			// A restore has held the message, and a step waits for its outcome. A topic would send it again.
+			out.finish(page, &m, &discarded)
 		}
 	case opDiscardQueue:
 		if protocol.IsSegmentType(b.Peer.Type) && e.State.HasPrefix(protocol.LogPrefix) {

@@ -48,5 +48,5 @@
 //
 // A restore writes keys at different times too. So while it runs, no step is taken in a queue that has one of its
 // keys at either end. That covers the segments of their logs, which exchange messages with no other key. Afterwards,
-// keys ignore the answers that were given before it ended.
+// keys ignore the answers that were given before it ended. A restored message may have run since it was saved; see [Hold].
 package messages

@@ -1,0 +1,82 @@
+package restore
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"chainmail/internal/plural"
+)
+
+var (
+	// ErrNotInSnapshot means that the snapshot lacks the selected type or key.
+	ErrNotInSnapshot = errors.New("the snapshot does not contain the type or key")
+	// ErrPauseEnded means that a restore has lost its pause, and may write no more.
+	ErrPauseEnded = errors.New("an operator has resumed delivery, or another restore of the same keys has begun")
+	// ErrLagging means that a member cannot tell whether a batch may be written. Another one may.
+	ErrLagging = errors.New("cannot learn the current placement")
+)
+
+// ReadError means that a snapshot is damaged, or cannot be read. Nothing was restored.
+type ReadError struct{ Err error }
+
+func (e *ReadError) Error() string { return e.Err.Error() }
+func (e *ReadError) Unwrap() error { return e.Err }
+
+// VersionError means that an upgrade must be finalized first.
+type VersionError struct {
+	Want, Have int      // cluster versions
+	Types      []string // the saved types that no member has, if they are the reason
+}
+
+func (e *VersionError) Error() string {
+	what := "the snapshot"
+	if len(e.Types) > 0 {
+		what = fmt.Sprintf("no member has the types %s; to restore them", plural.List(e.Types, ", "))
+	}
+	return fmt.Sprintf("nothing was restored, because %s needs cluster version %d, and the cluster has version %d",
+		what, e.Want, e.Have)
+}
+
+// OldMembersError means that the binaries of some members cannot hold the work that a restore would repeat.
+type OldMembersError struct{ Members []string }
+
+func (e *OldMembersError) Error() string {
+	return fmt.Sprintf("nothing was restored, because the binary of %s would repeat saved work, or lose later changes",
+		plural.List(e.Members, ", "))
+}
+
+// InterruptedError means that a restore has ended early. Its pause stays until it is run again.
+type InterruptedError struct {
+	Written int // keys
+	Err     error
+}
+
+func (e *InterruptedError) Error() string {
+	return fmt.Sprintf("%s restored: %v", plural.Of(e.Written, "key was", "keys were"), e.Err)
+}
+
+func (e *InterruptedError) Unwrap() error { return e.Err }
+
+// MissingMembersError means that all keys were restored, except for those that are pinned to these members.
+type MissingMembersError struct{ Members []string }
+
+func (e *MissingMembersError) Error() string {
+	return fmt.Sprintf("keys that are pinned to %s were not restored, because the cluster does not have these members",
+		strings.Join(e.Members, ", "))
+}
+
+// KeptError means that all keys were restored, except for those that have another state.
+type KeptError struct{ Keys []string }
+
+func (e *KeptError) Error() string {
+	return fmt.Sprintf("%s not restored: %s",
+		plural.Of(len(e.Keys), "key has another state and was", "keys have another state and were"), plural.List(e.Keys, ", "))
+}
+
+// FlawError means that a restore of a snapshot may break guarantees, although it writes all keys.
+type FlawError struct {
+	Flaw string // completes a sentence that begins with the name of the file
+}
+
+func (e *FlawError) Error() string { return "the snapshot " + e.Flaw }

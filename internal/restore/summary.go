@@ -1,0 +1,118 @@
+package restore
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/dedup"
+	"chainmail/internal/actors/due"
+	"chainmail/internal/snapshot"
+)
+
+// UncoordinatedRisk is what may follow the restore of a snapshot that was saved without a leader.
+const UncoordinatedRisk = "durable messages may be lost or run again, and so may calls with an idempotency key"
+
+// Summary describes a snapshot: its header, and the number of keys and bytes of each type.
+type Summary struct {
+	snapshot.Head
+	Types []TypeSummary `json:"types"` // sorted
+
+	needsRecords bool // some key has moved outcomes to keys of protocol.OutcomeType, and they have not expired
+	hasImports   bool // some key is under dedup.ImportedPrefix
+	hasWork      bool // some key has a message, a reminder or background work, or has expired
+}
+
+// TypeSummary is the part of a Summary for one type.
+type TypeSummary struct {
+	Type  string `json:"type"`
+	Keys  int    `json:"keys"`
+	Bytes int    `json:"bytes"` // size of the keys' pages
+
+	pinned int // keys whose names end with a member of the saved cluster
+}
+
+// Add counts a key.
+func (s *Summary) Add(k snapshot.Key) {
+	byType := func(t TypeSummary, typ string) int { return strings.Compare(t.Type, typ) }
+	i, found := slices.BinarySearchFunc(s.Types, k.Type, byType)
+	if !found {
+		s.Types = slices.Insert(s.Types, i, TypeSummary{Type: k.Type})
+	}
+	s.Types[i].Keys++
+	s.Types[i].Bytes += snapshot.Size(k)
+	if to := protocol.PinnedTo(keyOf(k)); to != k.Key && slices.Contains(s.Members, to) {
+		s.Types[i].pinned++
+	}
+	now := due.WallOf(time.Now())
+	if moved := dedup.Outcome(k.Pages[dedup.MovedPage]); moved != nil && moved.ExpiresAt() > now {
+		s.needsRecords = true
+	}
+	s.hasImports = s.hasImports || dedup.IsImported(k.Type, k.Key)
+	s.hasWork = s.hasWork || hasWork(k, now)
+}
+
+func hasWork(k snapshot.Key, now due.Wall) bool {
+	for page, data := range k.Pages {
+		isExpired := page == protocol.ExpiryPage && due.WallIn(data) <= now && !isPart(k.Type)
+		isStored := strings.HasPrefix(page, protocol.MessagePrefix) || strings.HasPrefix(page, due.ReminderPrefix)
+		if isExpired || isStored || page == protocol.ActivePage {
+			return true
+		}
+	}
+	return false
+}
+
+// Flaw returns a *FlawError, or nil.
+func (s *Summary) Flaw() error {
+	switch {
+	case s.Uncoordinated:
+		return &FlawError{"was saved without a leader, so " + UncoordinatedRisk}
+	case s.needsRecords && !slices.Contains(s.SavedTypes, protocol.OutcomeType): // Chainmail 0.1.0, with --type
+		return &FlawError{"lacks some outcomes of idempotency keys, so their calls may run again"}
+	}
+	return nil
+}
+
+func (s *Summary) hasType(matches func(typ string) bool) bool {
+	return slices.ContainsFunc(s.Types, func(t TypeSummary) bool { return matches(t.Type) })
+}
+
+// Verify reads and checks a whole snapshot. Its error is a *ReadError. progress is called for each key.
+func Verify(in *snapshot.Chain, progress func(keys int)) (*Summary, error) {
+	// Without a cluster, runs and cron jobs stay as they are. That changes no count of keys.
+	return verify(in, func(_, _ string) bool { return false }, func(snapshot.Key) bool { return true }, progress)
+}
+
+// verify is like Verify, but converts the keys for a cluster, and counts only those that are wanted.
+func verify(in *snapshot.Chain, hasMethod snapshot.HasMethod, want func(snapshot.Key) bool, progress func(keys int),
+) (*Summary, error) {
+	s := &Summary{Head: in.Head, Types: []TypeSummary{}}
+	keys := 0
+	for k, err := range in.Converted(hasMethod) {
+		if err == nil {
+			err = checkName(k)
+		}
+		if err != nil {
+			return nil, &ReadError{err}
+		}
+		keys++
+		progress(keys)
+		if want(k) {
+			s.Add(k)
+		}
+	}
+	return s, nil
+}
+
+// checkName returns an error if no cluster can have saved a key with this name.
+func checkName(k snapshot.Key) error {
+	if name := keyOf(k).Actor().Name; name == "" || len(name) > protocol.DefaultName || len(k.Type) > calls.MaxMethodBytes {
+		return fmt.Errorf("%w: the key %.64q of the type %.64q has a name of %d bytes, and a type of %d",
+			snapshot.ErrDamaged, k.Key, k.Type, len(name), len(k.Type))
+	}
+	return nil
+}
