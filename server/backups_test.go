@@ -270,12 +270,38 @@ func TestBackupsGoOnAfterAnInterruptedRestore(t *testing.T) {
 		s.do("cluster counter add c 1")
 
 		s.expect("snapshot restore "+dir+" kv", exitUsage, "may have half", "-restoring.snap", "before the restore is "+good)
-		s.expect("snapshot restore --overwrite --yes --as-of 0s "+dir+" counter c", exitOK, "a restore was unfinished")
+		s.expect("snapshot restore --overwrite --yes --as-of 0s "+dir+" counter c", exitOK, "1 key restored")
+		s.expect("snapshot verify --as-of 0s "+dir, exitFailed, "during a restore")
 		s.expect("counter get c", exitOK, "7")
 		s.expect("snapshot restore --overwrite --yes "+good+" kv", exitOK)
 		s.expect("kv get a", exitOK, "good")
 		s.awaitBackup()
 		s.expect("snapshot verify "+dir, exitOK)
+	})
+}
+
+func TestSnapshotFromDuringARestoreSaysSo(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		dir := t.TempDir()
+		s := backingUp(t, 1, dir)
+		s.do("cluster kv put a b")
+		s.do("cluster counter add c 1")
+		s.awaitBackup()
+		restore := s.holdRestore(dir + " kv")
+		restore.kill()
+		restore.expect(exitFailed)
+		s.awaitBackup()
+		files, _ := filepath.Glob(dir + "/*/*-restoring.snap")
+		half := strings.TrimSuffix(files[0], "-restoring.snap") + ".copy"
+		if err := os.Link(files[0], half); err != nil {
+			t.Fatal(err)
+		}
+
+		s = s.another()
+		s.expect("snapshot verify "+half, exitFailed, "during a restore")
+		s.expect("snapshot restore "+half+" counter", exitOK, "1 key restored")
+		s.expect("snapshot restore "+half+" kv", exitFailed, "1 key restored", "during a restore")
+		s.expect("snapshot restore "+half, exitFailed, "during a restore")
 	})
 }
 

@@ -34,7 +34,6 @@ type cli struct {
 	stdin          input
 	stdout, stderr io.Writer // stdout for data, stderr for messages
 	isTerminal     bool      // of stdout
-	saved          savedInput
 	network        network
 
 	addrs                    []string

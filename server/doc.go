@@ -47,8 +47,7 @@
 //	watch.go, log.go, index.go              watch, actors log and index
 //	messages.go, workflow.go, topic.go      messages, workflow and topic
 //	snapshot.go, verify.go, restore.go      snapshot save and abort; verify; restore
-//	snapshotinput.go                        snapshots from standard input or from a bucket
 //	backups.go                              snapshot list
-//	backupchoice.go                         the choice among scheduled backups
+//	backupchoice.go                         the argument FILE|DESTINATION, and --as-of
 //	kubernetes.go, kubeapi.go               what the Helm chart runs in its pods
 package server

@@ -149,7 +149,6 @@ func (c *cli) run(ctx context.Context, args []string) int {
 	if slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == "" || own.Run == nil }) {
 		return c.explain(root, fail(exitFailed, "correct the program", "each of Program.Commands needs a Name and Run"))
 	}
-	defer c.saved.storage.Close()
 	improveErrors(root)
 	acceptDays(root)
 	if len(args) == 0 || !slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == args[0] }) {

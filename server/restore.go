@@ -49,16 +49,12 @@ func snapshotRestoreCmd(c *cli) *cobra.Command {
 		}); err != nil {
 			return err
 		}
-		path, err := c.chooseSnapshot(cmd, args[0])
+		in, err := c.openSnapshot(cmd, args[0])
 		if err != nil {
 			return err
 		}
-		in, err := c.openSnapshot(path)
-		if err != nil {
-			return badSnapshot(err)
-		}
 		defer in.Close()
-		return c.confirmAndRestore(cmd.Context(), in, path, o)
+		return c.confirmAndRestore(cmd.Context(), in.Chain, in.Path, o)
 	}
 	return cmd
 }

@@ -51,23 +51,19 @@ func snapshotVerifyCmd(c *cli) *cobra.Command {
 	cmd := newCommand("verify FILE|DESTINATION", cobra.ExactArgs(1), "Read a whole snapshot and show what it has")
 	addAsOfFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		path, err := c.chooseSnapshot(cmd, args[0])
+		in, err := c.openSnapshot(cmd, args[0])
 		if err != nil {
 			return err
-		}
-		in, err := c.openSnapshot(path)
-		if err != nil {
-			return badSnapshot(err)
 		}
 		defer in.Close()
-		summary, err := restore.Verify(in, func(keys int) { c.progress("%d keys verified so far", keys) })
+		summary, err := restore.Verify(in.Chain, func(keys int) { c.progress("%d keys verified so far", keys) })
 		if err != nil {
 			return badSnapshot(err)
 		}
-		if err := c.printContent(&content{path, *summary}, "included"); err != nil {
+		if err := c.printContent(&content{in.Path, *summary}, "included"); err != nil {
 			return err
 		}
-		return flawError(path, summary.Flaw())
+		return flawError(in.Path, summary.Flaw())
 	}
 	return cmd
 }
@@ -80,5 +76,5 @@ func badSnapshot(err error) error {
 	if errors.Is(err, os.ErrNotExist) {
 		code = exitUsage
 	}
-	return fail(code, "use another snapshot", "%w", err)
+	return fail(code, "use another snapshot; in a destination, --as-of chooses an earlier one", "%w", err)
 }

@@ -173,6 +173,9 @@ func (r *restorer) plan() error {
 	}
 	r.result.Pause = r.planPause()
 	r.result.Before = p.Delivery
+	if !r.in.End.WasRestoring(r.Type) {
+		s.Restoring = nil
+	}
 	r.result.Flaw = s.Flaw()
 	return nil
 }

@@ -20,6 +20,8 @@ const UncoordinatedRisk = "durable messages may be lost or run again, and so may
 type Summary struct {
 	snapshot.Head
 	Types []TypeSummary `json:"types"` // sorted
+	// Restoring is snapshot.End.Restoring, unless only another type is restored.
+	Restoring []string `json:"restoring,omitempty"`
 
 	needsRecords bool // some key has moved outcomes to keys of protocol.OutcomeType, and they have not expired
 	hasImports   bool // some key is under dedup.ImportedPrefix
@@ -71,6 +73,8 @@ func (s *Summary) Flaw() error {
 	switch {
 	case s.Uncoordinated:
 		return &FlawError{"was saved without a leader, so " + UncoordinatedRisk}
+	case len(s.Restoring) > 0:
+		return &FlawError{"was saved during a restore, and may have half of it"}
 	case s.needsRecords && !slices.Contains(s.SavedTypes, protocol.OutcomeType): // Chainmail 0.1.0, with --type
 		return &FlawError{"lacks some outcomes of idempotency keys, so their calls may run again"}
 	}
@@ -90,7 +94,7 @@ func Verify(in *snapshot.Chain, progress func(keys int)) (*Summary, error) {
 // verify is like Verify, but converts the keys for a cluster, and counts only those that are wanted.
 func verify(in *snapshot.Chain, hasMethod snapshot.HasMethod, want func(snapshot.Key) bool, progress func(keys int),
 ) (*Summary, error) {
-	s := &Summary{Head: in.Head, Types: []TypeSummary{}}
+	s := &Summary{Head: in.Head, Types: []TypeSummary{}, Restoring: in.End.Restoring}
 	keys := 0
 	for k, err := range in.Converted(hasMethod) {
 		if err == nil {
