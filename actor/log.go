@@ -25,7 +25,8 @@ type Log[T any] struct{ container[host.LogKey, T] }
 // LogEntry is an entry of a Log.
 type LogEntry[T any] struct {
 	// Cursor identifies the entry, for a LogReader to continue after or before it. It is opaque, and safe in a URL.
-	// The cursors of a log sort as text in the order of their entries.
+	// The cursors of a log sort as text in the order of their entries. After a restore or a declared loss, all
+	// entries get later ones.
 	Cursor   string    `json:"cursor"`
 	Offset   uint64    `json:"offset"`
 	Time     time.Time `json:"time"` // when it was appended
@@ -132,9 +133,9 @@ func decodeEntries[T any](log *host.Log, entries iter.Seq2[logs.Entry, error]) i
 //
 // Its methods yield each committed entry once and in order. While the key or a segment is unavailable, they wait.
 // An error ends the iteration: that of ctx, or rpc.ErrCompacted if the cursor is no longer valid, because the next
-// entry was trimmed, or the log was deleted or restored. Then begin again with the cursor "". A text that is no cursor
-// is rpc.ErrRejected. An entry that cannot be decoded comes with rpc.ErrFailed and its cursor. A key that does not exist has an
-// empty log.
+// entry was trimmed, the log was deleted or restored, or a declared loss has undone the cursor's entry. Then begin
+// again with the cursor "". A text that is no cursor is rpc.ErrRejected. An entry that cannot be decoded comes with
+// rpc.ErrFailed and its cursor. A key that does not exist has an empty log.
 type LogReader[T any] struct{ logRef }
 
 type logRef = host.LogRef

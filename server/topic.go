@@ -28,8 +28,8 @@ func topicListCmd(c *cli) *cobra.Command {
 		return c.printResult(all, err, func(w io.Writer) {
 			fmt.Fprintln(w, "TOPIC\tEVENTS\tBYTES\tSUBSCRIBER\tLAG\tERROR")
 			for _, t := range all {
-				sum := sumPartitions(t.Partitions)
-				fmt.Fprintf(w, "%s\t%d\t%d\t-\t-\t%s\n", t.Name, sum.Next-sum.First, sum.Bytes, dash(oneLine(t.Error)))
+				sum, events := sumPartitions(t.Partitions)
+				fmt.Fprintf(w, "%s\t%d\t%d\t-\t-\t%s\n", t.Name, events, sum.Bytes, dash(oneLine(t.Error)))
 				for _, s := range sum.Subscribers {
 					fmt.Fprintf(w, "%s\t\t\t%s %s\t%d\t%s\n", t.Name, s.Type, oneLine(s.Key), s.Lag, dash(oneLine(s.Error)))
 				}
@@ -39,13 +39,12 @@ func topicListCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// sumPartitions totals a topic's partitions for display: their offsets and bytes, and the lag of
+// sumPartitions totals a topic's partitions for display: their events and bytes, and the lag of
 // each subscriber.
-func sumPartitions(all []topic.PartitionInfo) (sum topic.PartitionInfo) {
+func sumPartitions(all []topic.PartitionInfo) (sum topic.PartitionInfo, events uint64) {
 	byName := map[string]topic.SubscriberInfo{}
 	for _, p := range all {
-		sum.First = sum.First + p.First
-		sum.Next = sum.Next + p.Next
+		events += p.Count(0)
 		sum.Bytes = sum.Bytes + p.Bytes
 		for _, s := range p.Subscribers {
 			name := s.Type + " " + s.Key
@@ -57,7 +56,7 @@ func sumPartitions(all []topic.PartitionInfo) (sum topic.PartitionInfo) {
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		sum.Subscribers = append(sum.Subscribers, byName[name])
 	}
-	return sum
+	return sum, events
 }
 
 func topicShowCmd(c *cli) *cobra.Command {

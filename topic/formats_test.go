@@ -15,7 +15,7 @@ func TestStoredAndSentFieldsAreListed(t *testing.T) {
 		"batch":        reflect.TypeFor[batch](),
 		"subscription": reflect.TypeFor[subscription](),
 		"change":       reflect.TypeFor[Record[rawChange]](),
-		"erasures":     reflect.TypeFor[erasures](),
+		"erasures":     reflect.TypeFor[logs.Erasures](),
 		"read":         reflect.TypeFor[readRequest](),
 		"chunk":        reflect.TypeFor[chunk](),
 		"subscribe":    reflect.TypeFor[subscribeRequest](),

@@ -3,7 +3,6 @@ package topic
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"reflect"
 	"slices"
 	"strconv"
@@ -17,8 +16,8 @@ import (
 	"chainmail/internal/actors/messages"
 )
 
-// state is the actor state of a topic's key, which is a partition or a segment. A segment has only
-// Batches. Encoded events may have fields that readers must not see, so listings omit them.
+// state is the actor state of a topic's key, which is a partition or a segment. A segment has only Batches, and package
+// logs runs its methods. Encoded events may have fields that readers must not see, so listings omit them.
 type state struct {
 	Head head `page:"Head"`
 	// The number of an element of Segments is part of the segment's key.
@@ -40,6 +39,8 @@ type head struct {
 	RemindAt int64 `json:"RemindAt"` // 0 if there is no reminder
 	// Redactions changes whenever events of a feed are erased, so that readers drop those that they have cached.
 	Redactions uint64 `json:"Redactions,omitempty"`
+	History    uint64 `json:"History,omitempty"` // host.Turn.History at the last append
+	Gaps       []Gap  `json:"Gaps,omitempty"`    // those that are retained, oldest first
 }
 
 const (
@@ -51,12 +52,6 @@ const (
 	reserveBytes = 256 << 10
 	// resealAfter is the time after which a segment is sent again, in case an operator has discarded the message.
 	resealAfter = time.Minute
-
-	storeMethod  = "@store" // of a segment; the body is state.Batches
-	dropMethod   = "@drop"  // of a segment
-	storedMethod = "@stored"
-	// ownReadMethod is the method with which subscribers read. Unlike "read", it bypasses interceptors.
-	ownReadMethod = "@read"
 )
 
 // partition gives a handler the state of its partition, with the topic's definition and the
@@ -93,28 +88,30 @@ func (d *definition) internal(name string, f func(p *partition, body []byte) err
 }
 
 func (d *definition) definePartition(typ *actor.Type[state]) {
-	d.typ.DefineInternal(storeMethod, func(_ context.Context, s any, body []byte) error {
-		s.(*state).Batches = body
-		return nil
-	})
-	d.typ.DefineInternal(dropMethod, func(ctx context.Context, _ any, _ []byte) error {
-		host.Current(ctx).Delete()
-		return nil
-	})
-	d.internal(storedMethod, (*partition).onStored)
+	d.typ.OnRestore = keepSubscribers
+	d.internal(logs.TopicStoredMethod, (*partition).onStored)
 	d.reminder = d.internal("@maintain", func(p *partition, _ []byte) error {
 		p.Head.RemindAt = 0
 		p.restartLostSweep()
+		p.notifyAll() // for those of keepSubscribers
 		return p.maintain()
 	})
-	d.read = d.typ.Define(&host.Method{Name: "read", Message: reflect.TypeFor[readRequest](), Answer: reflect.TypeFor[chunk](),
+	d.read = d.typ.Define(&host.Method{Name: logs.TopicReadMethod, Message: reflect.TypeFor[readRequest](), Answer: reflect.TypeFor[chunk](),
 		ReadOnly: true, IsLongPoll: true, Handle: d.serveRead}, true)
-	own := d.typ.DefineInternal(ownReadMethod, nil)
+	own := d.typ.DefineInternal(logs.TopicOwnReadMethod, nil)
 	own.ReadOnly = true
 	own.Handle = d.serveRead
 	d.describe = actor.Query(typ, "describe", func(ctx context.Context, s *state, _ actor.None) (PartitionInfo, error) {
-		_, err := d.partition(ctx, s)
-		return PartitionInfo{s.Head.First, s.Head.Next, s.Head.Bytes, s.subscribers()}, err
+		p, err := d.partition(ctx, s)
+		if err != nil {
+			return PartitionInfo{}, err
+		}
+		info := p.bounds()
+		info.Subscribers = []SubscriberInfo{}
+		for _, x := range s.Subscribers.All() {
+			info.Subscribers = append(info.Subscribers, SubscriberInfo{x.Subscriber, x.Offset, info.Count(x.Offset), x.Error})
+		}
+		return info, nil
 	})
 }
 
@@ -155,6 +152,7 @@ func (p *partition) append(records []byte, count int) error {
 	if h.TailBytes == 0 {
 		h.TailTime = now
 	}
+	p.closeGap(now)
 	p.log.Append(records, count, now)
 	h.Partitions = p.d.Partitions
 	p.notifyAll()
@@ -217,13 +215,14 @@ func (p *partition) sealIfDue() (next int64) {
 	h.SealedAt = now
 	if h.SealTag == "" || !p.turn.OutboxIsFull() {
 		n, batches := p.log.Seal(strconv.FormatUint(p.turn.NextToken(), 10))
-		p.turn.Post(messages.Message{To: p.segmentKey(n), Method: storeMethod, Body: batches, ReplyTo: storedMethod, Tag: h.SealTag})
+		p.turn.Post(messages.Message{To: p.segmentKey(n), Method: logs.TopicStoreMethod, Body: batches,
+			ReplyTo: logs.TopicStoredMethod, Tag: h.SealTag})
 	}
 	return after(now, resealAfter)
 }
 
 func (p *partition) segmentKey(n uint64) protocol.Key {
-	return protocol.Key{Type: p.d.typ.Name, Name: fmt.Sprintf("%d/%d", p.number, n)}
+	return logs.SegmentKey(protocol.Key{Type: p.d.typ.Name, Name: p.turn.Key()}, logs.PartitionField, n)
 }
 
 // onStored handles a segment's confirmation that it has stored its events.
@@ -261,13 +260,19 @@ func (p *partition) dropSegments() (next int64) {
 			// Post ignores the limit of the outbox, and many segments may be due at once.
 			return after(now, time.Second)
 		}
-		p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.First()), Method: dropMethod})
+		p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.First()), Method: logs.TopicDropMethod})
 		p.log.DropSegment()
+		p.Head.Gaps = slices.DeleteFunc(p.Head.Gaps, func(g Gap) bool { return g.To <= p.Head.First })
 	}
 }
 
 func (p *partition) isNeeded(s logs.Segment) bool {
-	return slices.ContainsFunc(p.subscribers(), func(x SubscriberInfo) bool { return x.Offset < s.End })
+	for _, x := range p.Subscribers.All() {
+		if x.Offset < s.End {
+			return true
+		}
+	}
+	return false
 }
 
 // readRequest asks a partition or a segment for the events at and around an offset.
@@ -301,43 +306,28 @@ func convertBatches[To, From batch | logs.Batch](all []From) (converted []To) {
 
 func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte, error) {
 	var q readRequest
-	var c chunk
 	if err := d.typ.Decode(body, &q); err != nil {
 		return nil, err
 	}
 	p, err := d.partition(ctx, s.(*state))
-	if err == nil {
-		c, err = p.read(q)
-		c.Redactions = p.Head.Redactions
-	} else {
-		c, err = readSegment(s.(*state), q)
-	}
 	if err != nil {
 		return nil, err
 	}
+	c, err := p.read(q)
+	if err != nil {
+		return nil, err
+	}
+	c.Redactions = p.Head.Redactions
 	return d.typ.Encode(&c)
 }
 
-func readSegment(s *state, q readRequest) (c chunk, _ error) {
-	if len(s.Batches) > 0 { // a segment that does not exist has none
-		if err := actor.CBOR.Unmarshal(s.Batches, &c.Batches); err != nil {
-			// This must not look like a deleted segment, which readers may skip.
-			return chunk{}, fmt.Errorf("decode the segment with offset %d: %w", q.Offset, err)
-		}
-	}
-	if n := len(c.Batches); n == 0 || q.Offset < c.Batches[0].Offset || q.Offset >= (*logs.Batch)(&c.Batches[n-1]).End() {
-		return chunk{}, protocol.Errorf(protocol.AppCompacted, "the segment with offset %d was deleted or lost; the next one begins at %d",
-			q.Offset, q.End)
-	}
-	return c, nil
-}
-
 func (p *partition) read(q readRequest) (c chunk, _ error) {
-	h := p.Head
-	if q.Backward && q.Offset >= h.Next { // the reader has asked for the events before q.Offset+1
-		return c, errBeyondEnd(q.Offset+1, h.Next)
+	h, position := p.bounds(), q.Offset
+	if q.Backward { // the reader has asked for the events before q.Offset+1
+		position++
+		h.First++
 	}
-	if err := checkOffset(q.Offset, h.First, h.Next); err != nil {
+	if err := h.check(position); err != nil {
 		return c, err
 	}
 	if q.Offset == h.Next {
@@ -350,22 +340,4 @@ func (p *partition) read(q readRequest) (c chunk, _ error) {
 		return chunk{Segment: p.segmentKey(n).Name, End: s.End}, nil
 	}
 	return chunk{Batches: convertBatches[batch](p.log.ReadTail(q.Offset, q.Backward, logs.SegmentBytes))}, nil
-}
-
-// checkOffset returns an error unless a reader can begin at an offset. first is the oldest offset
-// that the partition retains, and next is that of its next event.
-func checkOffset(offset, first, next uint64) error {
-	switch {
-	case offset < first:
-		return protocol.Errorf(protocol.AppCompacted, "offset %d is not retained; the partition begins at %d, and its next offset is %d",
-			offset, first, next)
-	case offset > next:
-		return errBeyondEnd(offset, next)
-	}
-	return nil
-}
-
-func errBeyondEnd(offset, next uint64) error {
-	return protocol.Errorf(protocol.AppInvalid, "offset %d is beyond the end of the partition, whose next offset is %d; "+
-		"it is wrong, or a restore has set the partition back; see: cluster topic show", offset, next)
 }

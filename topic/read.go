@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"chainmail/actor"
+	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/logs"
 	"chainmail/rpc"
@@ -54,7 +55,7 @@ func ParseOffsets(text string) (Offsets, error) {
 // Oldest returns the offsets of the oldest events that are retained.
 func (i Info) Oldest() Offsets { return i.offsets(func(p PartitionInfo) uint64 { return p.First }) }
 
-// End returns the offsets of the next events that will be published.
+// End returns the offsets at which a reader gets only the events that are published later.
 func (i Info) End() Offsets { return i.offsets(func(p PartitionInfo) uint64 { return p.Next }) }
 
 func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
@@ -71,8 +72,9 @@ func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
 // To resume later, start with the Info.Oldest or
 // Info.End of Describe, and set offsets[e.Partition] = e.Offset+1 after each event.
 //
-// The events of a partition come in order, without gaps or repeats. While a partition is unavailable, Read waits
-// for it. It ends with an error when ctx ends, and with rpc.ErrCompacted if the next event is no longer retained.
+// Each event of a partition comes once and in order. While a partition is unavailable, Read waits for it. It ends
+// with an error when ctx ends. It ends with rpc.ErrCompacted if the next event is no longer retained, or if a restore
+// or a declared loss has undone the last one before it. Info.Resume then returns where to continue.
 // An offset beyond the end of its partition is rpc.ErrRejected.
 // Read holds about 1 MiB for each partition. The readers on one member or client share one poll for new events.
 func (t *Topic[T]) Read(ctx context.Context, a actor.Asker, from Offsets) iter.Seq2[Event[T], error] {
@@ -152,6 +154,10 @@ func (r reader[T]) events(partition int, batches []logs.Batch, from, to uint64) 
 			if b.End() <= from || b.Offset >= to {
 				continue
 			}
+			if isGap(&b) && b.Offset < from { // the partition has not seen this position, because the batch was cached
+				yield(Event[T]{Partition: partition, Offset: from}, r.refusal(partition, errUndone(from, b.Offset)))
+				return
+			}
 			records, err := r.decode(b.Records)
 			if err != nil {
 				yield(Event[T]{Partition: partition, Offset: b.Offset}, fmt.Errorf("topic %s, partition %d: decode offsets %d to %d: %w",
@@ -166,6 +172,13 @@ func (r reader[T]) events(partition int, batches []logs.Batch, from, to uint64) 
 			}
 		}
 	}
+}
+
+// refusal returns the error of a read that a partition fails with err, which is a *protocol.AppError.
+func (d *definition) refusal(partition int, err error) error {
+	e, _ := errors.AsType[*protocol.AppError](err)
+	r := protocol.Result{Code: protocol.CodeApp, AppCode: e.Code, Text: e.Text}
+	return calls.ResultError(protocol.Key{Type: d.typ.Name, Name: strconv.Itoa(partition)}, d.read.Name, &r)
 }
 
 const noEnd = ^uint64(0)
@@ -302,6 +315,9 @@ func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[
 				return err
 			}
 			c.events = append(c.events, e)
+		}
+		if isGap(&c.batches[last]) {
+			c.before = min(c.before, c.batches[last].Offset)
 		}
 		c.batches = c.batches[:last]
 	}

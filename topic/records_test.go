@@ -2,12 +2,10 @@ package topic
 
 import (
 	"bytes"
-	"errors"
 	"slices"
 	"testing"
 
 	"chainmail/actor"
-	"chainmail/engine/protocol"
 )
 
 func TestRecordsAreCountedBeforeDecoding(t *testing.T) {
@@ -23,12 +21,5 @@ func TestRecordsAreCountedBeforeDecoding(t *testing.T) {
 		if got := maxRecordsIn(indefinite); got < count {
 			t.Errorf("%d records without a count: got at most %d", count, got)
 		}
-	}
-}
-
-func TestUndecodableSegmentIsNotTakenForDeleted(t *testing.T) {
-	_, err := readSegment(&state{Batches: []byte{0x9f}}, readRequest{})
-	if own, ok := errors.AsType[*protocol.AppError](err); err == nil || ok && own.Code == protocol.AppCompacted {
-		t.Errorf("got %v, want an error that no reader skips", err)
 	}
 }

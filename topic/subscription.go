@@ -93,7 +93,7 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 	}
 	found, err := t.d.fetch(partition, readRequest{Offset: next}, func(c calls.Call) ([]byte, error) {
 		// The internal method bypasses the interceptors, which could refuse this read.
-		c.Method, c.Shown = ownReadMethod, c.Method
+		c.Method, c.Shown = logs.TopicOwnReadMethod, c.Method
 		r, err := calls.Of(turn.Node()).Do(ctx, c)
 		return r.Body, err
 	})
@@ -115,7 +115,7 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 		if err != nil { // a final error, because the partition does the retries
 			return nil, protocol.Errorf(protocol.AppInvalid, "offset %d: %v", e.Offset, err)
 		}
-		next++
+		next = e.Offset + 1
 		// The subscriber's other messages wait for this turn. The partition delivers the rest again.
 		if turn.ShouldEnd() || time.Since(began) > maxDeliveryTime {
 			break
@@ -152,8 +152,8 @@ func (h *Handler) Subscribe(ctx context.Context, a actor.Asker, key string) erro
 
 // Seek makes the actor with a key continue at the given offsets, and subscribes it if necessary.
 // For example, Info.End skips all earlier events. Events that are being delivered may still come
-// first. It fails with rpc.ErrCompacted if an offset is not retained, and with rpc.ErrRejected if
-// it is beyond the end of its partition. A client needs the permission for the method seek, and for
+// first. It fails with rpc.ErrCompacted if an offset is not retained or is in a Gap, and with
+// rpc.ErrRejected if it is beyond the end of its partition. A client needs the permission for the method seek, and for
 // subscribe too if the subscriber is new or a partition has no offset.
 func (h *Handler) Seek(ctx context.Context, a actor.Asker, key string, to Offsets) error {
 	return h.d.Subscribe(ctx, a, Subscriber{h.typ, key}, to)
@@ -228,12 +228,16 @@ func (s Subscriber) name() string { return s.Type + "/" + s.Key }
 // a page's name, whose length is limited.
 const maxSubscriberKey = 512
 
-func (s *state) subscribers() []SubscriberInfo {
-	all := []SubscriberInfo{}
-	for _, x := range s.Subscribers.All() {
-		all = append(all, SubscriberInfo{x.Subscriber, x.Offset, s.Head.Next - x.Offset, x.Error})
+// keepSubscribers gives a restored partition the subscribers that its snapshot lacks. Nothing would tell them that they
+// get no more events. They continue with those that they have not handled.
+func keepSubscribers(saved, replaced any) {
+	s := saved.(*state)
+	for name, x := range replaced.(*state).Subscribers.All() {
+		if !s.Subscribers.Has(name) && s.Subscribers.Len() < maxSubscribers {
+			offset := min(max(x.Offset, s.Head.First), s.Head.Next)
+			s.Subscribers.Set(name, subscription{Subscriber: x.Subscriber, Offset: offset, Count: maxDeliveryEvents})
+		}
 	}
-	return all
 }
 
 func (d *definition) defineSubscriptions(typ *actor.Type[state]) {
@@ -268,7 +272,7 @@ func (d *definition) defineSubscriptions(typ *actor.Type[state]) {
 func (p *partition) subscribe(q subscribeRequest) error {
 	s, exists := p.Subscribers.Get(q.name())
 	offset := *cmp.Or(q.Offset, &p.Head.First)
-	switch err := checkOffset(offset, p.Head.First, p.Head.Next); {
+	switch err := p.bounds().check(offset); {
 	case q.Key == "" || len(q.Key) > maxSubscriberKey:
 		return protocol.Errorf(protocol.AppInvalid, "the key of a subscriber has 1 to %d bytes, not %d", maxSubscriberKey, len(q.Key))
 	case !p.turn.KnowsMethod(q.Type, handlerPrefix+p.d.typ.Name):
@@ -296,7 +300,7 @@ func (p *partition) seek(q subscribeRequest) error {
 	if _, exists := p.Subscribers.Get(q.name()); !exists {
 		return protocol.Errorf(protocol.AppNotFound, "%.128q has not subscribed; call subscribe", q.name())
 	}
-	if err := checkOffset(*q.Offset, p.Head.First, p.Head.Next); err != nil {
+	if err := p.bounds().check(*q.Offset); err != nil {
 		return err
 	}
 	p.notify(subscription{Subscriber: q.Subscriber, Offset: *q.Offset, Count: maxDeliveryEvents})
@@ -317,6 +321,7 @@ func (p *partition) notifyAll() {
 func (p *partition) notify(s subscription) {
 	s.Token = 0
 	s.IsPaused = false
+	s.Offset = p.Head.afterGap(s.Offset)
 	if s.Offset < p.Head.Next {
 		count := min(s.Count, p.Head.Next-s.Offset) // a snapshot with this message may lack later events
 		body := binenc.AppendNumber(binenc.AppendNumber(binenc.AppendNumber(nil, uint64(p.number)), s.Offset), count)

@@ -292,9 +292,10 @@ type Info struct {
 // PartitionInfo describes a partition.
 type PartitionInfo struct {
 	First       uint64           `json:"first"` // offset of the oldest event that is retained
-	Next        uint64           `json:"next"`  // offset of the next event that will be published
+	Next        uint64           `json:"next"`  // offset that follows the latest event
 	Bytes       int64            `json:"bytes"` // size of the retained events, for one replica
 	Subscribers []SubscriberInfo `json:"subscribers"`
+	Gaps        []Gap            `json:"gaps,omitempty"` // oldest first
 }
 
 // Describe returns the offsets and the subscribers of all partitions.

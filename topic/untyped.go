@@ -5,10 +5,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"iter"
 	"reflect"
-	"strconv"
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
@@ -76,33 +74,35 @@ func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Rec
 
 // StartOffsets returns the offsets at which a read through the HTTP API begins. The text from is a
 // list of offsets, "oldest", "end" or "". Listed offsets are checked, but are accepted if a
-// partition does not answer, because a reader waits for it.
-func (u untyped) StartOffsets(ctx context.Context, a actor.Asker, from string, isBackward bool) (Offsets, error) {
+// partition does not answer, because a reader waits for it. Those in a gap are moved to its beginning,
+// and undone is then the error to tell the reader.
+func (u untyped) StartOffsets(ctx context.Context, a actor.Asker, from string, isBackward bool) (at Offsets, undone, err error) {
 	info, notDescribed := u.Describe(ctx, a)
 	switch {
 	case from == "end" || from == "" && isBackward:
-		return info.End(), notDescribed
+		return info.End(), nil, notDescribed
 	case from == "oldest" || from == "":
-		return info.Oldest(), notDescribed
+		return info.Oldest(), nil, notDescribed
 	}
-	at, err := ParseOffsets(from)
-	if err != nil {
-		return nil, protocol.Errorf(protocol.AppBadBody, "%v", err)
+	if at, err = ParseOffsets(from); err != nil {
+		return nil, nil, protocol.Errorf(protocol.AppBadBody, "%v", err)
 	}
-	if err := u.checkOffsets("read", at); err != nil || notDescribed != nil {
-		return at, err
+	if err := u.checkOffsets("read", at); err != nil {
+		return nil, nil, err
 	}
 	for n, offset := range at {
 		p := info.Partitions[n]
+		if at[n] = p.beforeGap(offset); at[n] != offset {
+			undone = u.refusal(n, errUndone(offset, at[n]))
+		}
 		if isBackward { // it just ends before the oldest event
 			p.First = 0
 		}
-		if e, ok := errors.AsType[*protocol.AppError](checkOffset(offset, p.First, p.Next)); ok {
-			refusal := protocol.Result{Code: protocol.CodeApp, AppCode: e.Code, Text: e.Text, Version: calls.Of(a).Placement().Version}
-			return nil, calls.ResultError(protocol.Key{Type: u.typ.Name, Name: strconv.Itoa(n)}, "read", &refusal)
+		if err := p.check(at[n]); err != nil && notDescribed == nil {
+			return nil, nil, u.refusal(n, err)
 		}
 	}
-	return at, nil
+	return at, undone, nil
 }
 
 // SeekOldest moves a subscriber to the oldest events, even while the retention deletes some. It

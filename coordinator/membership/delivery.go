@@ -27,6 +27,9 @@ type Delivery struct {
 	// BackupRetention is how long scheduled backups have the data of a deleted key: backup.keep plus backup.full.
 	// It is 0 if none are scheduled, and negative if they are kept forever.
 	BackupRetention time.Duration `json:"backup_retention,omitempty,string" since:"5"`
+	// Adopted is when the last restore of another cluster's snapshot began, as Unix time in milliseconds. That cluster
+	// may have issued offsets in any partition of a topic, also in one that the snapshot lacks.
+	Adopted int64 `json:"adopted,omitempty" since:"5"`
 }
 
 // RunningSnapshot identifies a snapshot of the keys' states that is being taken for a backup. It

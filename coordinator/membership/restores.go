@@ -22,6 +22,8 @@ type RunningRestore struct {
 	// NewTypes has the saved types that the cluster must register, with their replica counts as in Type. They are
 	// abandoned until a member has them. Only the command has this field.
 	NewTypes map[string]int `json:"new_types,omitempty" since:"5"`
+	// IsForeign reports that the snapshot is of another cluster; see Delivery.Adopted.
+	IsForeign bool `json:"foreign,omitempty" since:"5"`
 }
 
 // maxRestores bounds the size of the placement, and the search that each delivery makes.
@@ -84,6 +86,9 @@ func (p *draft) beginRestore(r RunningRestore, at int64) Result {
 	}
 	p.declareTypes(types) // each command for delivery raises the version
 	r.NewTypes = nil
+	if r.IsForeign {
+		d.Adopted = max(at, d.Adopted+1)
+	}
 	r.Began = at
 	d.Restores = append(others, r)
 	return Result{}

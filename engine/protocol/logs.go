@@ -14,11 +14,16 @@ const (
 	LogPrefix = "@log/"
 	// LogGenerationSuffix follows a field's name in that of the page with the generation of its log.
 	LogGenerationSuffix = "/generation"
+	// RestoredPage marks the partition of a topic as restored. Each restore gives it another content.
+	RestoredPage = "@restored"
 
 	// ReadLogMethod is a long poll for the entries of a log. Callers send it to the key.
 	ReadLogMethod = "@log"
 	// ReadSegmentMethod reads a segment. Its body begins with the name of the key that has the log.
 	ReadSegmentMethod = "@log.segment"
+	// TopicStoreMethod fills the segment of a topic, and TopicStoredMethod gets its reply.
+	TopicStoreMethod  = "@store"
+	TopicStoredMethod = "@stored"
 	// ListsSegmentMethod asks the key of a log what it expects of a segment.
 	ListsSegmentMethod = "@log.lists"
 )

@@ -233,6 +233,7 @@ var lossPairs = map[string]func(*pair, string){
 	"log": func(p *pair, _ string) {
 		key := p.lost("card")
 		p.write(key, edit{Note: "a"})
+		spared := p.wantNotes(key, "a")
 		p.next()
 		p.write(key, edit{Note: "lost"})
 		cursor := p.wantNotes(key, "a", "lost")
@@ -240,7 +241,11 @@ var lossPairs = map[string]func(*pair, string){
 		_, err := testenv.First(p.notes.Follow(p.ctx, p, key, cursor))
 		p.wantError("a follower beyond the end", err, rpc.ErrCompacted)
 		p.write(key, edit{Note: "b"})
-		p.want("the cursor is issued again", p.wantNotes(key, "a", "b"), cursor)
+		p.write(key, edit{Note: "c"})
+		p.wantNotes(key, "a", "b", "c")
+		_, err = testenv.First(p.notes.Follow(p.ctx, p, key, cursor))
+		p.wantError("a follower of the lost entry", err, rpc.ErrCompacted)
+		p.want("the entry after one that was spared", must(testenv.First(p.notes.Follow(p.ctx, p, key, spared))).Value, "b")
 	},
 	"delete": func(p *pair, _ string) {
 		key := p.lost("card")
@@ -305,10 +310,12 @@ var lossPairs = map[string]func(*pair, string){
 		p.next()
 		p.publish(key, edit{Add: 2}, edit{Add: 4})
 		p.next()
-		_, err := testenv.First(p.log.Read(p.ctx, p, topic.Offsets{0: 3}))
-		p.wantError("a reader after the lost events", err, rpc.ErrRejected)
-		p.publish(key, edit{Add: 8})
-		p.want("the event at the first lost offset", must(testenv.First(p.log.Read(p.ctx, p, topic.Offsets{0: 1}))).Value.Add, 8)
+		for _, e := range []edit{{Add: 8}, {}, {}, {}} {
+			_, err := testenv.First(p.log.Read(p.ctx, p, topic.Offsets{0: 3}))
+			p.wantError("a reader after the lost events", err, rpc.ErrCompacted)
+			p.publish(key, e)
+		}
+		p.want("the event after the last that was spared", must(testenv.First(p.log.Read(p.ctx, p, topic.Offsets{0: 1}))).Value.Add, 8)
 		p.wantSum(key, 15)
 	},
 	"schema rollout": func(p *pair, _ string) {

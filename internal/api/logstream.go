@@ -198,7 +198,12 @@ func (c *Client) FollowLog(ctx context.Context, typ, key string, query url.Value
 		query.Set("after", cursor)
 		return followLog.At(typ, key).Query(query).Path()
 	})
-	return decodeEvents[LogEntry](func(yield func(sentEvent, error) bool) {
+	return decodeEvents[LogEntry](untilReset(events))
+}
+
+// untilReset turns the event that tells a reader that its position is no longer valid into an error.
+func untilReset(events iter.Seq2[sentEvent, error]) iter.Seq2[sentEvent, error] {
+	return func(yield func(sentEvent, error) bool) {
 		for e, err := range events {
 			if e.kind == resetEvent {
 				err = e.problem()
@@ -207,5 +212,5 @@ func (c *Client) FollowLog(ctx context.Context, typ, key string, query url.Value
 				return
 			}
 		}
-	})
+	}
 }

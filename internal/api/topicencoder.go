@@ -31,7 +31,10 @@ func newTopicEncoder(at topic.Offsets, isBackward bool) *topicEncoder {
 	return &topicEncoder{partitions: partitions, at: offsets, isBackward: isBackward}
 }
 
-// position returns an event without data, whose ID has the offsets at which to resume.
+// progressLines follow the ID in an event that has only a position. Firefox ignores an event without a line of data.
+const progressLines = "event: " + progressEvent + "\ndata:\n\n"
+
+// position returns an event whose ID has the offsets at which to resume.
 func (t *topicEncoder) position() event {
 	b := append(t.id[:0], "id: "...)
 	for i, n := range t.partitions {
@@ -41,9 +44,12 @@ func (t *topicEncoder) position() event {
 		b = append(strconv.AppendInt(b, int64(n), 10), ':')
 		b = strconv.AppendUint(b, t.at[i], 10)
 	}
-	t.id = append(b, "\n\n"...)
+	t.id = append(b, "\n"+progressLines...)
 	return event{text: t.id, heartbeat: t.id}
 }
+
+// idLine returns the first line of the last position.
+func (t *topicEncoder) idLine() []byte { return t.id[:len(t.id)-len(progressLines)] }
 
 // encode moves the position past e, and returns e with that position as its ID.
 func (t *topicEncoder) encode(e TopicEvent) event {
@@ -53,8 +59,7 @@ func (t *topicEncoder) encode(e TopicEvent) event {
 		t.at[i] = e.Offset
 	}
 	out := t.position()
-	idLine := out.text[:len(out.text)-1]
-	out.text = append(append(t.text[:0], idLine...), "data: "...)
+	out.text = append(append(t.text[:0], t.idLine()...), "data: "...)
 	out.text = append(t.appendJSON(out.text, e), "\n\n"...)
 	if cap(out.text) <= maxKeptEventBytes {
 		t.text = out.text

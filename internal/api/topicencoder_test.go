@@ -32,7 +32,7 @@ func TestTopicEncoderAgreesWithPackageJSON(t *testing.T) {
 			if want := fmt.Sprintf("id: %s\ndata: %s\n\n", at, data); err != nil || string(got.text) != want {
 				t.Fatalf("got %q, want %q (%v)", got.text, want, err)
 			}
-			if want := fmt.Sprintf("id: %s\n\n", at); string(got.heartbeat) != want {
+			if want := fmt.Sprintf("id: %s\nevent: progress\ndata:\n\n", at); string(got.heartbeat) != want {
 				t.Fatalf("got the heartbeat %q, want %q", got.heartbeat, want)
 			}
 		}

@@ -26,7 +26,7 @@ type anyTopic interface {
 	PublishJSON(ctx context.Context, a actor.Asker, records []TopicRecord, opts ...rpc.Option) error
 	Read(ctx context.Context, a actor.Asker, at topic.Offsets, isBackward bool) iter.Seq2[topic.Event[any], error]
 	SeekOldest(ctx context.Context, a actor.Asker, s topic.Subscriber) error
-	StartOffsets(ctx context.Context, a actor.Asker, from string, isBackward bool) (topic.Offsets, error)
+	StartOffsets(ctx context.Context, a actor.Asker, from string, isBackward bool) (at topic.Offsets, undone, err error)
 	Subscribe(ctx context.Context, a actor.Asker, s topic.Subscriber, to topic.Offsets) error
 	Unsubscribe(ctx context.Context, a actor.Asker, s topic.Subscriber) error
 	ValueJSON(value any, showState func(typ string, pages map[string][]byte) (json.RawMessage, error)) ([]byte, error)
@@ -135,8 +135,9 @@ func (h *actorHandlers) subscribe(ctx context.Context, r *http.Request, s Subscr
 		if s.Offsets == "oldest" {
 			return struct{}{}, t.SeekOldest(ctx, h.node, s.Subscriber)
 		}
-		if to, err = t.StartOffsets(ctx, h.node, s.Offsets, false); err != nil {
-			return struct{}{}, err
+		var undone error
+		if to, undone, err = t.StartOffsets(ctx, h.node, s.Offsets, false); err != nil || undone != nil {
+			return struct{}{}, cmp.Or(err, undone)
 		}
 	}
 	return struct{}{}, t.Subscribe(ctx, h.node, s.Subscriber, to)
@@ -169,18 +170,22 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 	// Check the offsets first. An error status stops a browser's EventSource, but one inside the
 	// stream makes it reconnect.
 	from := resumeOffsets(r)
-	at, err := t.StartOffsets(ctx, h.node, from, isBackward)
+	at, undone, err := t.StartOffsets(ctx, h.node, from, isBackward)
 	if err != nil {
-		return err
+		return keepReconnecting(w, err, problemOf)
 	}
 	start := at
 	if !isBackward && cmp.Or(from, "oldest") == "oldest" {
 		start = nil // the retention may overtake fixed offsets before the first event
 	}
 	s := h.long.newStream(w)
-	return h.long.sendEvents(s, r, func(yield func(event, error) bool) {
+	err = h.long.sendEvents(s, r, func(yield func(event, error) bool) {
 		out := newTopicEncoder(at, isBackward)
-		if !yield(out.position(), context.Cause(ctx)) {
+		first := out.position()
+		if undone != nil { // as one event, neither can arrive without the other
+			first.text = slices.Concat(out.idLine(), problemEvent(resetEvent, problemOf(undone)))
+		}
+		if !yield(first, context.Cause(ctx)) {
 			return
 		}
 		for e, err := range t.Read(ctx, calls.Via(s), start, isBackward) {
@@ -193,6 +198,7 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 			}
 		}
 	})
+	return keepReconnecting(w, err, problemOf)
 }
 
 // topicEvent converts the value of an event to JSON. If that fails, the error goes into the event.
@@ -211,11 +217,11 @@ func (c *catalog) topicEvent(t anyTopic, e topic.Event[any]) TopicEvent {
 
 // ReadTopic yields the events of a topic. The argument from is the starting point: "oldest",
 // "end", or offsets such as "0:17,1:4". If the member stops or becomes unreachable, the stream
-// resumes at another one.
+// resumes at another one. It ends with rpc.ErrCompacted if its position is no longer valid.
 func (c *Client) ReadTopic(ctx context.Context, name, from string, isBackward bool) iter.Seq2[TopicEvent, error] {
-	return decodeEvents[TopicEvent](c.follow(ctx, from, func(from string) string {
+	return decodeEvents[TopicEvent](untilReset(c.follow(ctx, from, func(from string) string {
 		return readTopic.At(name).Query(url.Values{"from": {from}, "backward": {fmt.Sprint(isBackward)}}).Path()
-	}))
+	})))
 }
 
 // lastEventHeader is the header in which a browser sends its resume token when it reconnects.

@@ -36,10 +36,12 @@ func (r *restorer) planPause() *Pause {
 	// A single key is restored in one write, unless an imported record could send it a call before. Nor may the
 	// key of a log send to segments that are not restored yet. If the key brings work, the end of its pause also
 	// records that the cluster is no longer new.
-	isOneWrite := r.Key != "" && !s.hasImports && !s.hasType(protocol.IsSegmentType) && !r.bringsWork() && len(r.newTypes) == 0
+	isOneWrite := r.Key != "" && !s.hasImports && !s.hasPass[segmentPass] && !r.bringsWork() && len(r.newTypes) == 0
 	isShared := p.Cluster() < upgrade.RestorePauses
+	// Topics must learn of it even if the snapshot is empty, because the other cluster may have published later.
+	isForeign := p.ClusterID != s.Cluster && r.Key == "" && p.Cluster() >= upgrade.Histories
 	switch {
-	case isOneWrite || len(s.Types) == 0:
+	case isOneWrite || len(s.Types) == 0 && !isForeign:
 		return nil
 	case isShared && p.Delivery.Paused: // the restore must not end a pause that was there before
 		return nil
@@ -47,7 +49,8 @@ func (r *restorer) planPause() *Pause {
 		return &Pause{IsShared: true}
 	}
 	keys := membership.RunningRestore{ID: coordinator.NewKey(), Types: r.pausedTypes(), NewTypes: r.newTypes,
-		Continues: r.result.Continues && p.Cluster() >= upgrade.HeldWork}
+		Continues: r.result.Continues && p.Cluster() >= upgrade.HeldWork,
+		IsForeign: isForeign}
 	// The Raft log takes only UTF-8. For any other name, the whole type is paused.
 	if slices.Equal(keys.Types, []string{r.Type}) && utf8.ValidString(r.Key) {
 		keys.Key = r.Key

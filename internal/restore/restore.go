@@ -265,17 +265,13 @@ func (r *restorer) writePaused(ctx context.Context) error {
 }
 
 func (r *restorer) writeAll(ctx context.Context) error {
-	isActor := func(typ string) bool { return !isPart(typ) }
-	// The records of outcomes come first. A restored actor may get the repeat of a call with an idempotency key,
-	// which would otherwise count as new. The segments of logs come last, because each accepts only what its key lists.
-	passes := []func(typ string) bool{protocol.IsRecordType, isActor, protocol.IsSegmentType}
-	for _, isInPass := range passes {
-		if !r.summary.hasType(isInPass) {
+	for pass := range passes {
+		if !r.summary.hasPass[pass] {
 			continue
 		}
 		keys := func(yield func(snapshot.Key, error) bool) {
 			for k, err := range r.in.Converted(r.hasMethod) {
-				if (err != nil || isInPass(k.Type) && r.isWanted(k) && r.isPlaced(k)) && !yield(k, err) {
+				if (err != nil || passOf(k) == pass && r.isWanted(k) && r.isPlaced(k)) && !yield(k, err) {
 					return
 				}
 			}
@@ -316,7 +312,8 @@ func (r *restorer) send(ctx context.Context, keys []snapshot.Key) error {
 			others = append(others, k)
 		}
 	}
-	o := kinds.RestoreOptions{DryRun: r.DryRun, Hold: r.holds}
+	o := kinds.RestoreOptions{DryRun: r.DryRun, Hold: r.holds,
+		AsksOwner: passOf(keys[0]) == segmentPass && r.placement.Cluster() >= upgrade.ListedSegments}
 	inFeeds, err := r.write(ctx, ofFeeds, o)
 	if err != nil {
 		return err
@@ -328,7 +325,7 @@ func (r *restorer) send(ctx context.Context, keys []snapshot.Key) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.result.add(keys[0].Type, Restored{Written: unsent}, inFeeds, n)
+	r.result.add(passOf(keys[0]), Restored{Written: unsent}, inFeeds, n)
 	r.result.Feeds += len(inFeeds.Kept)
 	for _, i := range n.Kept {
 		r.result.Kept = append(r.result.Kept, others[i].Type+"/"+others[i].Key)
@@ -354,11 +351,11 @@ func (r *restorer) write(ctx context.Context, keys []snapshot.Key, o kinds.Resto
 }
 
 // add counts the answers for keys of the pass that typ belongs to.
-func (r *Result) add(typ string, answers ...Restored) {
+func (r *Result) add(p pass, answers ...Restored) {
 	for _, n := range answers {
 		r.DeadLetters += n.DeadLetters
 		r.PausedRuns += n.PausedRuns
-		if isPart(typ) {
+		if p != actorPass {
 			r.Parts += n.Written
 			continue
 		}

@@ -31,7 +31,8 @@ func isSelected(k snapshot.Key, actor protocol.Key) bool {
 	}
 	isNamed := func(x protocol.Key) bool { return x.Type == actor.Type && (actor.Name == "" || x.Name == actor.Name) }
 	isOldRecord := k.Type == protocol.OutcomeType && strings.HasPrefix(k.Key, dedup.RecordPrefix(actor))
-	isSegment := k.Type == actor.Type+protocol.SegmentSuffix &&
+	partition, isOfTopic := logs.TopicSegmentOwner(keyOf(k), k.Pages)
+	isSegment := isOfTopic && isNamed(partition) || k.Type == actor.Type+protocol.SegmentSuffix &&
 		(actor.Name == "" || strings.HasPrefix(k.Key, logs.SegmentPrefix(actor.Name)))
 	receiver, isPending := pendingCall(k)
 	return isNamed(keyOf(k)) || isNamed(keyOf(k).Actor()) || isSegment || isOldRecord || isPending && isNamed(receiver)
@@ -57,8 +58,27 @@ func pendingCall(k snapshot.Key) (receiver protocol.Key, isPending bool) {
 	return receiver, false
 }
 
-// isPart reports whether the keys of a type are records or segments. They are keys only to the store.
-func isPart(typ string) bool { return protocol.IsRecordType(typ) || protocol.IsSegmentType(typ) }
+// pass says when a key is restored. Records and segments are keys only to the store.
+type pass int
+
+const (
+	// Records come first. A restored actor may get the repeat of a call with an idempotency key, which would
+	// otherwise count as new.
+	recordPass pass = iota
+	actorPass
+	segmentPass // last, because each accepts only what its key or its partition lists
+	passes
+)
+
+func passOf(k snapshot.Key) pass {
+	switch _, isOfTopic := logs.TopicSegmentOwner(keyOf(k), k.Pages); {
+	case protocol.IsRecordType(k.Type):
+		return recordPass
+	case isOfTopic || protocol.IsSegmentType(k.Type):
+		return segmentPass
+	}
+	return actorPass
+}
 
 // isClaim reports whether the keys of a type are the claims of unique values. Older snapshots contain them. They
 // are made again when the restored keys are indexed.

@@ -26,6 +26,7 @@ type Summary struct {
 	needsRecords bool // some key has moved outcomes to keys of protocol.OutcomeType, and they have not expired
 	hasImports   bool // some key is under dedup.ImportedPrefix
 	hasWork      bool // some key has a message, a reminder or background work, or has expired
+	hasPass      [passes]bool
 }
 
 // TypeSummary is the part of a Summary for one type.
@@ -54,12 +55,13 @@ func (s *Summary) Add(k snapshot.Key) {
 		s.needsRecords = true
 	}
 	s.hasImports = s.hasImports || dedup.IsImported(k.Type, k.Key)
+	s.hasPass[passOf(k)] = true
 	s.hasWork = s.hasWork || hasWork(k, now)
 }
 
 func hasWork(k snapshot.Key, now due.Wall) bool {
 	for page, data := range k.Pages {
-		isExpired := page == protocol.ExpiryPage && due.WallIn(data) <= now && !isPart(k.Type)
+		isExpired := page == protocol.ExpiryPage && due.WallIn(data) <= now && passOf(k) == actorPass
 		isStored := strings.HasPrefix(page, protocol.MessagePrefix) || strings.HasPrefix(page, due.ReminderPrefix)
 		if isExpired || isStored || page == protocol.ActivePage {
 			return true

@@ -111,3 +111,15 @@ const HeldWork = 5
 // RestoredTypes is the cluster version from which a restore registers the saved types that no member has. An older
 // member would refuse their keys.
 const RestoredTypes = 5
+
+// Histories is the cluster version from which a topic leaves a gap in its offsets after a restore or a declared
+// loss, and a log begins a generation after a loss. An older member would issue the lost positions again.
+const Histories = 5
+
+// ListedSegments is the cluster version from which the segments of a topic ask their partition before a drop or a
+// restore. An older member would answer that it lists none.
+const ListedSegments = 5
+
+// SharedSweeps is the cluster version from which the redactions of a log wait for one sweep. An older member would
+// apply only the first of them, and would start no sweep for those that wait.
+const SharedSweeps = 5

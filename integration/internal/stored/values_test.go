@@ -234,14 +234,14 @@ func (c *cluster) awaitMessages(q admin.MessageQuery, want ...string) {
 	})
 }
 
-// partitions describes the offsets of each partition of sales.
+// partitions describes the offsets of each partition of sales, as they would be without the gap after a restore.
 func (c *cluster) partitions() (any, error) {
 	info, err := shop.Sales.Describe(c.ctx, c)
 	var got []string
 	for _, p := range info.Partitions {
-		line := fmt.Sprintf("%d to %d", p.First, p.Next)
+		line := fmt.Sprintf("%d to %d", p.First, p.First+p.Count(0))
 		for _, s := range p.Subscribers {
-			line += fmt.Sprintf(", %s at %d", s.Key, s.Offset)
+			line += fmt.Sprintf(", %s at %d", s.Key, p.First+p.Count(0)-s.Lag)
 		}
 		got = append(got, line)
 	}

@@ -3,6 +3,7 @@ package stored
 // This file finishes the work of a set, and checks that all of it has taken effect exactly once.
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -129,8 +130,11 @@ func (c *cluster) finishRetries() {
 
 	must(c.t, shop.Sales.PublishBatch(c.ctx, c, []topic.Record[shop.Sale]{{Key: "oslo", Value: shop.Sale{Item: "nuts"}}}))
 	c.await("partitions", []string{"0 to 5, fast at 5, slow at 5", "0 to 1, fast at 1, slow at 1"}, skipping(c.partitions))
-	want := []string{"0:0 oslo apples", "0:1 oslo pears", "0:2 oslo plums", "0:3 oslo figs", "0:4 oslo nuts",
-		"1:0 rome olives"}
+	info, err := shop.Sales.Describe(c.ctx, c)
+	must(c.t, err)
+	want := []string{"0:0 oslo apples", "0:1 oslo pears", "0:2 oslo plums", "0:3 oslo figs",
+		fmt.Sprintf("0:%d oslo nuts", info.End()[0]-1), "1:0 rome olives"}
+	slices.Sort(want)
 	for _, subscriber := range []string{"fast", "slow"} {
 		lines, err := c.lines(subscriber)
 		slices.Sort(lines) // there is no order between partitions

@@ -182,7 +182,7 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		// If earlier reminders must run first, dispatch keeps the callers away.
 		h.stats.Expired.Add(1)
 		return h.finishWrite(e, messages.Expire(e, h.env(nil)))
-	case d != nil && protocol.IsSegmentType(d.Name) && e.Method != protocol.EraseMethod:
+	case d != nil && d.runsAsSegment(e):
 		// Its restore and its delete wait for the key of the log, which a worker of the engine must not do.
 	case e.Method == protocol.RestoreMethod && h.hasType(e.Key.Type):
 		return h.restore(d, e)

@@ -167,12 +167,10 @@ func (i *instance) endTurn(ctx *turnCtx) {
 // runWithoutLoading runs the internal methods that must not load the actor, because loading could
 // change its state, or fail. It returns nil for all other messages.
 func (i *instance) runWithoutLoading(ctx *turnCtx, e *protocol.Execute) *protocol.Executed {
-	if logs.IsMethod(e.Method) {
+	if logs.IsMethod(e.Method) || i.d.runsAsSegment(e) {
 		return i.runLog(ctx, e)
 	}
 	switch e.Method {
-	case protocol.RestoreMethod, protocol.DeleteMethod: // Host.Run passes on only those of segments
-		return i.runLog(ctx, e)
 	case protocol.WatchMethod:
 		return i.h.runWatch(ctx, e, &i.removals)
 	case protocol.ImportMethod:

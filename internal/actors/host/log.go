@@ -154,10 +154,37 @@ func newSegmentType(of *Type) *Type {
 		Replicas: of.Replicas, Idle: DefaultIdle, IsLarge: true, isDerived: true}
 }
 
+// runsAsSegment reports whether logs.RunSegment runs e.
+func (d *Type) runsAsSegment(e *protocol.Execute) bool {
+	if d.Topic == nil {
+		isOfOperator := e.Method == protocol.RestoreMethod || e.Method == protocol.DeleteMethod
+		return protocol.IsSegmentType(d.Name) && (isOfOperator || logs.IsMethod(e.Method))
+	}
+	switch e.Method {
+	case protocol.RestoreMethod:
+		return kinds.AsksOwner(e.Body) && logs.IsTopicSegment(e.Key.Name)
+	case protocol.DeleteMethod:
+		return e.Cluster >= upgrade.ListedSegments && logs.IsTopicSegment(e.Key.Name)
+	}
+	return logs.IsForTopicSegment(&e.Request)
+}
+
+// History returns a number that changes whenever the partition of a topic may have gone back, and the lowest offset
+// that it may issue after that. The number is 0 if that has never happened, or the cluster version does not tell.
+func (t *Turn) History() (history, floor uint64) {
+	if t.e.Cluster < upgrade.Histories {
+		return 0, 0
+	}
+	p, restored := t.i.h.placement(), logs.RestoredFloor(t.e.State)
+	// Only the time is above the offsets that were lost, or that another cluster has issued.
+	return p.LostAt() + uint64(p.Delivery.Adopted) + restored, max(restored, uint64(t.Now().UnixMicro()))
+}
+
 // runLog runs a method of package logs, for a key with a log or for a segment.
 func (i *instance) runLog(ctx *turnCtx, e *protocol.Execute) (x *protocol.Executed) {
 	err := i.h.intercept(ctx, &e.Request, func() (err error) {
-		if protocol.IsSegmentType(e.Key.Type) {
+		if i.d.runsAsSegment(e) {
+			i.Discard() // a topic's segment has a state, which other methods may have loaded
 			x, err = logs.RunSegment(e, ctx.turn.received, ctx)
 		} else {
 			x, err = logs.RunKey(e)
@@ -261,8 +288,14 @@ func AppendToLog[T any](ctx context.Context, c *Container[LogKey, T], key string
 			return err
 		}
 		offset = l.Next
-		if err := l.AppendEntry(e, key, data, now); err != nil || l.Generation != 0 {
+		if err := l.AppendEntry(e, key, data, now); err != nil {
 			return err
+		}
+		if e.Cluster >= upgrade.Histories {
+			l.NoteLoss(e, t.i.h.placement().LostAt(), offset, now)
+		}
+		if l.Generation != 0 {
+			return nil
 		}
 		l.BeginGeneration(e, now)
 		// The core deletes an expired key by itself, unless it has the page of a fencing token. That would leave the

@@ -64,15 +64,28 @@ type RestoreOptions struct {
 	DryRun bool `json:"dry_run,omitempty"`
 	// Hold makes the saved work that may have run wait for an operator. It needs upgrade.HeldWork.
 	Hold bool `json:"hold,omitempty"`
+	// AsksOwner restores the segment of a topic only if its partition lists it. It needs upgrade.ListedSegments, and
+	// that the partition was restored before. An older command sends them in any order.
+	AsksOwner bool `json:"asks_owner,omitempty"`
 }
 
 // holdMark follows the other options if Hold is set. An older owner reads it as a page without a name, and
 // refuses the request.
 const holdMark = "\x00\x00"
 
+// asksOwnerBit is set in the byte of Overwrite.
+const asksOwnerBit = 2
+
+// AsksOwner reports whether an encoded request has RestoreOptions.AsksOwner.
+func AsksOwner(body []byte) bool { return len(body) > 0 && body[0]&asksOwnerBit != 0 }
+
 // AppendRestore encodes the request that restores a key to the pages that it had in a snapshot.
 func AppendRestore(b []byte, pages map[string][]byte, o RestoreOptions) []byte {
-	b = binenc.AppendBool(binenc.AppendBool(b, o.Overwrite), o.DryRun)
+	b = binenc.AppendBool(b, o.Overwrite)
+	if o.AsksOwner {
+		b[len(b)-1] |= asksOwnerBit
+	}
+	b = binenc.AppendBool(b, o.DryRun)
 	if o.Hold {
 		b = append(b, holdMark...)
 	}
@@ -85,7 +98,8 @@ func AppendRestore(b []byte, pages map[string][]byte, o RestoreOptions) []byte {
 // ParseRestore decodes the result of AppendRestore. It reports false unless that has valid pages.
 func ParseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool) {
 	r := binenc.NewReader(body)
-	o.Overwrite = r.Byte() == 1
+	o.AsksOwner = AsksOwner(body)
+	o.Overwrite = r.Byte()&^asksOwnerBit == 1
 	o.DryRun = r.Byte() == 1
 	o.Hold = bytes.HasPrefix(r.Rest(), []byte(holdMark))
 	if o.Hold {
@@ -275,6 +289,7 @@ func isEqual(state protocol.Pages, pages []protocol.Page, isExact bool) bool {
 		isContent := protocol.IsStatePage(name) || protocol.IsMessagePage(name)
 		field, isGeneration := strings.CutSuffix(name, protocol.LogGenerationSuffix)
 		isGeneration = isGeneration && state.HasPrefix(protocol.LogPrefix+field+"/")
+		isGeneration = isGeneration || name == protocol.RestoredPage
 		return isContent && !isGeneration && !IsIndexPage(name) && name != protocol.TokenPage && name != protocol.DuePage
 	}
 	counted := func(name string) bool { return compared(name) && (isExact || !protocol.IsMessagePage(name)) }

@@ -44,6 +44,8 @@ type Field struct {
 	err   error // about the first page that cannot be decoded
 
 	appended int64 // bytes ever appended
+	// history is the generation in cursors. It differs from that of the segments after a declared loss.
+	history uint64
 }
 
 // fieldHead is the part of a log's head that watchers do not see. As it is stored, it has no offsets, and
@@ -55,11 +57,22 @@ type fieldHead struct {
 	SegmentsNext  uint64      `json:"SegmentsNext"`
 	Redactions    uint64      `json:"Redactions"` // how many there have been
 	Pending       []Redaction `json:"Pending"`    // those whose sweeps have not ended
+	// Waiting is how many of the last in Pending wait for a sweep to begin.
+	Waiting int `json:"Waiting,omitempty"`
+	// LostAt is membership.Placement.LostAt at the last append.
+	LostAt    uint64     `json:"LostAt,omitempty"`
+	Ancestors []ancestor `json:"Ancestors,omitempty"` // oldest first
 	// Awaited is the offset up to which an import will bring entries, or 0; see import.go.
 	Awaited uint64 `json:"Awaited,omitempty"`
 	// Reserved takes the room that Maintain needs to seal, and is never committed. The size of a handler's changes is
 	// checked before that. If the core refused a write that has passed this check, its message would be tried for ever.
 	Reserved []byte `json:"Reserved,omitempty"`
+}
+
+// ancestor is a generation that a declared loss has ended. Its entries before End have survived.
+type ancestor struct {
+	Generation uint64 `json:"Generation"`
+	End        uint64 `json:"End"`
 }
 
 // HeadWithoutEntries returns a head with which Trim and Redact need no other page than the bounds.
@@ -101,6 +114,10 @@ func Open(pages Pages, field string) *Field {
 	}
 	f.err = err
 	f.appended = b.appended
+	f.history = b.Generation
+	if len(h.Ancestors) > 0 {
+		b.Generation = h.Ancestors[0].Generation
+	}
 	h.First, h.Next = b.First, b.Next
 	f.Log = Log{Head: &h.Head, Generation: b.Generation,
 		Segments: &pageList[Segment]{f, prefix + "s", &h.SegmentsFirst, &h.SegmentsNext, encodeSegment, parseSegment},
@@ -126,17 +143,38 @@ func (f *Field) Save() error {
 
 // BeginGeneration makes all cursors invalid, as part of the write of e.
 func (f *Field) BeginGeneration(e *protocol.Execute, now int64) {
+	f.setGeneration(f.newGeneration(e, now))
+}
+
+func (f *Field) newGeneration(e *protocol.Execute, now int64) uint64 {
 	// Nothing outlives a delete to count generations. Milliseconds sort them, and a hash tells those of one
 	// millisecond apart. Other keys and fields may have the same stamp, and their cursors must not fit.
 	const hashBits = 20
 	hash := crc32.ChecksumIEEE(fmt.Appendln(nil, e.Key.Type, e.Key.Name, f.name, e.Next))
-	f.setGeneration(uint64(now/1e6)<<hashBits | uint64(hash)>>(32-hashBits))
+	return uint64(now/1e6)<<hashBits | uint64(hash)>>(32-hashBits)
 }
 
 func (f *Field) setGeneration(generation uint64) {
 	f.Generation = generation
 	f.SealTag = "" // the tail still has these entries, and sends them to a new segment
-	f.pages.SetPage(f.name+protocol.LogGenerationSuffix, binary.BigEndian.AppendUint64(nil, f.Generation))
+	f.head.Ancestors = nil
+	f.setHistory(generation)
+}
+
+func (f *Field) setHistory(generation uint64) {
+	f.history = generation
+	f.pages.SetPage(f.name+protocol.LogGenerationSuffix, binary.BigEndian.AppendUint64(nil, generation))
+}
+
+// NoteLoss gives cursors a new generation if copies were declared lost since the last append. The log may have
+// gone back then, so the entry that e has appended at offset may not be the first to get it. Segments keep their
+// generation, so that the next store replaces the lost entries in the open one.
+func (f *Field) NoteLoss(e *protocol.Execute, lostAt, offset uint64, now int64) {
+	if f.head.LostAt != lostAt && f.Generation != 0 {
+		f.head.Ancestors = append(f.head.Ancestors, ancestor{f.history, offset})
+		f.setHistory(f.newGeneration(e, now))
+	}
+	f.head.LostAt = lostAt
 }
 
 // Refuse returns an error of the given class for a handler, which may pass it on to its caller.
@@ -238,12 +276,13 @@ func (f *Field) Redact(r Redaction) error {
 	}
 	inSegments := r
 	inSegments.To = min(r.To, f.sentEnd())
-	if first, next := f.segmentNumbers(); first < next && r.From < inSegments.To && !slices.Contains(f.head.Pending, inSegments) {
+	if first, next := f.SegmentNumbers(); first < next && r.From < inSegments.To && !slices.Contains(f.head.Pending, inSegments) {
 		if len(f.head.Pending) >= maxPendingRedactions {
 			return Refuse(rpc.ErrOverloaded, "%d redactions of log %s have not reached its segments yet; "+
 				"make the others in a later call", maxPendingRedactions, f.name)
 		}
 		f.head.Pending = append(f.head.Pending, inSegments)
+		f.head.Waiting++
 	}
 	for n := max(r.From, f.Tail.First()); n < min(r.To, f.Next); n++ {
 		if b, _ := f.Tail.At(n); r.apply(&b) {
@@ -260,15 +299,6 @@ func (f *Field) sentEnd() uint64 {
 		return f.Tail.First()
 	}
 	return f.Tail.First() + uint64(f.SealCount)
-}
-
-// segmentNumbers returns the range of the segments that are listed, or that a store is sent to.
-func (f *Field) segmentNumbers() (first, next uint64) {
-	if f.SealTag == "" {
-		return f.Segments.First(), f.Segments.Next()
-	}
-	target, _ := f.target()
-	return f.Segments.First(), target + 1
 }
 
 // pageList is a List with a page for each element. Unlike an actor.List, it has its bounds in the head of

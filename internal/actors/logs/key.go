@@ -2,6 +2,7 @@ package logs
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
+	"chainmail/internal/upgrade"
 )
 
 // The internal methods of logs, besides those of package protocol. All begin with protocol.ReadLogMethod. The
@@ -28,13 +30,6 @@ func IsMethod(method string) bool { return strings.HasPrefix(method, protocol.Re
 
 // IsDrop reports whether a durable message with the given method removes segments.
 func IsDrop(method string) bool { return method == dropMethod }
-
-// sweep is a drop or a redaction that goes from a segment down to the segment Last.
-type sweep struct {
-	Last       uint64    `json:"Last"`
-	Generation uint64    `json:"Generation"` // of the redaction
-	Redaction  Redaction `json:"Redaction"`
-}
 
 // listing is what a key expects of one of its segments. Its Generation is 0 if the key does not need it.
 type listing struct {
@@ -96,16 +91,20 @@ func Maintain(e *protocol.Execute, changes []protocol.Change, now func() due.Wal
 	if isRestored {
 		w.keepOnlyDrops(changes)
 	}
+	if isRestored && e.Cluster >= upgrade.ListedSegments {
+		w.restorePartition(now())
+	}
 	for _, name := range fields {
 		before, after := Open(newWrite(e, nil), name), Open(w, name)
 		if isRestored && after.Generation != 0 {
 			after.BeginGeneration(e, int64(now()))
+			after.head.Waiting = len(after.head.Pending)
 		}
 		w.seal(after)
+		w.startRedactions(after)
 		// The calls of the key report a page that cannot be decoded. It must not fail a delete or a restore.
 		if after.Save() == nil {
 			w.dropUnlisted(before, after)
-			w.startRedactions(before, after)
 		}
 	}
 	return append(changes, w.changes...), append(sent, w.messages...)
@@ -161,17 +160,20 @@ func changedFields(e *protocol.Execute, changes []protocol.Change) (fields []str
 // keepOnlyDrops removes the messages of logs from a restored key. Its own would damage the restored segments,
 // and the saved ones are of another generation. Only the drops that it had pending are sent again.
 func (w *write) keepOnlyDrops(restored []protocol.Change) {
+	isOfLog := func(method string) bool { // a partition notices that they are gone, and sends them again
+		return IsMethod(method) || isTopicMessage(method) && w.e.Cluster >= upgrade.ListedSegments
+	}
 	for _, ch := range restored {
-		if m, _, _ := messages.Parse(ch.Name, ch.Data); IsMethod(m.Method) {
+		if m, _, _ := messages.Parse(ch.Name, ch.Data); isOfLog(m.Method) {
 			w.changes = append(w.changes, protocol.Change{Name: ch.Name, Delete: true})
 		}
 	}
 	for p := range w.e.State.Under(protocol.MessagePrefix, "") {
 		m, _, _ := messages.Parse(p.Name, p.Data)
-		if _, isReplaced := w.changed[p.Name]; !isReplaced && IsMethod(m.Method) {
+		if _, isReplaced := w.changed[p.Name]; !isReplaced && isOfLog(m.Method) {
 			w.changes = append(w.changes, protocol.Change{Name: p.Name, Delete: true})
 		}
-		if m.Method == dropMethod {
+		if isOfLog(m.Method) && (m.Method == dropMethod || m.Method == TopicDropMethod) {
 			w.messages = append(w.messages, m)
 		}
 	}
@@ -192,40 +194,6 @@ func (w *write) seal(f *Field) {
 	}
 }
 
-// dropUnlisted drops the segments that a log had before the write, and has no longer.
-func (w *write) dropUnlisted(before, after *Field) {
-	first, next := before.segmentNumbers()
-	keptFirst, keptNext := after.segmentNumbers()
-	for _, r := range [...][2]uint64{{first, min(next, keptFirst)}, {max(first, keptNext), next}} {
-		if before.SealTag != "" && r[0] < r[1] && r[1] == next {
-			// The store may be waiting for disk space, which only the drops of the other segments can free.
-			r[1]--
-			w.sendSweep(dropMethod, before.name, r[1], sweep{Last: r[1]})
-		}
-		if r[0] < r[1] {
-			w.sendSweep(dropMethod, before.name, r[1]-1, sweep{Last: r[0]})
-		}
-	}
-}
-
-func (w *write) startRedactions(before, after *Field) {
-	segmentOf := func(offset uint64) uint64 {
-		listed, _, _ := after.SegmentOf(offset)
-		target, _ := after.target()
-		return min(listed, target)
-	}
-	for _, r := range after.head.Pending {
-		if before.Generation != after.Generation || !slices.Contains(before.head.Pending, r) {
-			w.sendSweep(redactMethod, after.name, segmentOf(r.To-1), sweep{segmentOf(r.From), after.Generation, r})
-		}
-	}
-}
-
-func (w *write) sendSweep(method, field string, segment uint64, s sweep) {
-	w.messages = append(w.messages,
-		messages.Message{To: SegmentKey(w.e.Key, field, segment), Method: method, Body: encode(&s), ReplyTo: method})
-}
-
 // RunKey runs a query or an import for the logs of a key. It needs only the pages, and does not load the actor.
 func RunKey(e *protocol.Execute) (x *protocol.Executed, err error) {
 	x, w := e.Outcome(), newWrite(e, nil)
@@ -235,6 +203,9 @@ func RunKey(e *protocol.Execute) (x *protocol.Executed, err error) {
 	case listsMethod:
 		field, n := parseSegmentName(string(e.Body))
 		f := Open(w, field)
+		if field == PartitionField {
+			f = openPartition(w)
+		}
 		x.Body = encode(f.listing(n))
 		err = f.err
 	case protocol.ImportLogMethod:
@@ -247,11 +218,16 @@ func RunKey(e *protocol.Execute) (x *protocol.Executed, err error) {
 }
 
 func (f *Field) listing(segment uint64) listing {
+	s, isNeeded := f.Segments.At(segment)
 	if target, _ := f.target(); f.SealTag != "" && segment == target {
-		return listing{f.Generation, f.sentEnd(), f.head.Pending}
+		last, _ := f.Tail.At(f.Tail.First() + uint64(f.SealCount) - 1)
+		s = Segment{End: last.End(), Generation: f.Generation}
+		isNeeded = true
 	}
-	s, _ := f.Segments.At(segment)
-	return listing{s.Generation, s.End, f.head.Pending}
+	if !isNeeded {
+		return listing{}
+	}
+	return listing{cmp.Or(s.Generation, topicGeneration), s.End, f.head.Pending}
 }
 
 // handleReply handles a segment's reply to a store, a drop or a redaction.
@@ -273,13 +249,12 @@ func (w *write) handleReply(m *messages.Message) error {
 		w.sendSweep(dropMethod, field, n-1, s)
 	case m.Method == dropMethod || s.Generation != f.Generation:
 		// The drop has ended, or the segments that follow are those of another log.
-	case n > s.Last:
-		w.sendSweep(redactMethod, field, n-1, s)
-	default:
-		f.head.Pending = slices.DeleteFunc(f.head.Pending, func(r Redaction) bool { return r == s.Redaction })
+	case !w.continueRedactions(f, s.redactions(), n):
+		// Maintain finds the changed head, and starts the next sweep.
+		f.head.Pending = slices.DeleteFunc(f.head.Pending, func(r Redaction) bool { return slices.Contains(s.redactions(), r) })
 		return f.Save()
 	}
-	return nil
+	return f.err
 }
 
 func decode(body []byte, v any) error {

@@ -64,7 +64,7 @@ type Log struct {
 	*Head
 	Segments List[Segment] // the number of an element is part of the segment's key
 	Tail     List[Batch]   // the entries after those of the segments
-	// Generation is 0 in a topic, which writes each segment once.
+	// Generation is that of new segments. It is 0 in a topic, which writes each segment once.
 	Generation uint64
 }
 
@@ -129,6 +129,9 @@ func (l *Log) Stored(tag string) bool {
 		s = Segment{b.End(), max(s.Time, b.Time), s.Bytes + b.Size(), s.Generation}
 		l.TailBytes -= b.Size()
 	}
+	if l.Tail.First() == l.Tail.Next() {
+		l.resizeTail(-l.TailBytes) // it is too high after RedactSavedEvents, and an empty tail must not be sealed
+	}
 	if !l.Segments.Set(n, s) {
 		l.Segments.Append(s)
 	}
@@ -141,6 +144,15 @@ func (l *Log) DropSegment() {
 	s, _ := l.Segments.PopFront()
 	l.First = max(l.First, s.End)
 	l.Bytes -= int64(s.Bytes)
+}
+
+// SegmentNumbers returns the range of the segments that are listed, or that a store is sent to.
+func (l *Log) SegmentNumbers() (first, next uint64) {
+	if l.SealTag == "" {
+		return l.Segments.First(), l.Segments.Next()
+	}
+	target, _ := l.target()
+	return l.Segments.First(), target + 1
 }
 
 // SegmentOf returns the listed segment that has an offset, with its number. It reports false if the

@@ -147,6 +147,14 @@ func TestRestoredSegmentGetsPendingRedactions(t *testing.T) {
 	}
 }
 
+func TestUndecodableSegmentOfTopicIsNotTakenForDeleted(t *testing.T) {
+	pages := protocol.PagesFrom(map[string][]byte{batchesPage: encode([]byte{0x9f})})
+	_, err := RunSegment(&protocol.Execute{Request: protocol.Request{Method: TopicReadMethod, Body: encode(redirect{})}, State: pages}, nil, nil)
+	if own, ok := errors.AsType[*protocol.AppError](err); !ok || own.Code == protocol.AppCompacted || own.Code == protocol.AppBadBody {
+		t.Errorf("got %v, want an error that no reader skips", err)
+	}
+}
+
 func TestPagesKeepTheirFormat(t *testing.T) {
 	k := key{segments: map[string]protocol.Pages{}}
 	k.append(t, strings.Repeat("x", flushBytes))

@@ -3,6 +3,7 @@ package logs
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"math"
@@ -40,6 +41,8 @@ type Chunk struct {
 	Next       uint64    `json:"next"`
 	Batches    []Batch   `json:"batches"` // oldest first
 	Redirect   *redirect `json:"redirect,omitempty"`
+
+	Ancestors []ancestor `json:"ancestors,omitempty"`
 }
 
 // redirect sends a reader to the segment that has an offset. The reader passes it on.
@@ -71,7 +74,7 @@ func serveRead(pages Pages, e *protocol.Execute) (answer []byte, waits bool, _ e
 }
 
 func (f *Field) read(q Request) (Chunk, error) {
-	c := Chunk{Generation: f.Generation, Redactions: f.head.Redactions, First: f.First, Next: f.Next}
+	c := Chunk{Generation: f.history, Redactions: f.head.Redactions, First: f.First, Next: f.Next, Ancestors: f.head.Ancestors}
 	const remedy = "; read it again without a cursor"
 	switch {
 	case f.err != nil:
@@ -80,9 +83,9 @@ func (f *Field) read(q Request) (Chunk, error) {
 		q.Offset = f.Next
 	case q.IsAtEdge:
 		q.Offset = f.First
-	case q.Generation != 0 && q.Generation != f.Generation || q.Offset > f.Next:
+	case q.Generation != 0 && q.Generation != f.history || q.Offset > f.Next:
 		return c, protocol.Errorf(protocol.AppCompacted, "the cursor is not of log %.128s as it is now, which may have been "+
-			"deleted or restored since"+remedy, f.name)
+			"deleted, restored or set back by a declared loss since"+remedy, f.name)
 	case q.Offset < f.First && !q.Backward:
 		return c, protocol.Errorf(protocol.AppCompacted, "offset %d of log %s was trimmed, and it begins at %d"+remedy,
 			q.Offset, f.name, f.First)
@@ -168,12 +171,32 @@ func (r *Reader) AtCursor(ctx context.Context, cursor string, d Direction) iter.
 
 // BeforeLast returns the cursor after which the last count entries follow, or "" if there are no others.
 func (r *Reader) BeforeLast(ctx context.Context, count uint64) (string, error) {
-	// No entry is before offset 0, so the answer has only the bounds.
-	c, err := r.Fetch(Request{Field: r.Field, Backward: true}, func(c calls.Call) ([]byte, error) { return r.send(ctx, c) })
+	c, err := r.bounds(ctx)
 	if err != nil || c.Next-c.First <= count {
 		return "", r.explain(err)
 	}
 	return Cursor(c.Generation, c.Next-count-1), nil
+}
+
+// bounds returns an answer of the key without entries.
+func (r *Reader) bounds(ctx context.Context) (Chunk, error) {
+	// No entry is before offset 0.
+	return r.Fetch(Request{Field: r.Field, Backward: true}, func(c calls.Call) ([]byte, error) { return r.send(ctx, c) })
+}
+
+// carryOver handles the error of q. If a declared loss has ended its generation, but has spared all entries before
+// its position, it gives q the log's generation, and returns nil.
+func (r *Reader) carryOver(ctx context.Context, q *Request, failure error) error {
+	if !errors.Is(failure, rpc.ErrCompacted) {
+		return failure
+	}
+	c, err := r.bounds(ctx)
+	isSpared := func(a ancestor) bool { return a.Generation == q.Generation && q.Offset <= a.End }
+	if err != nil || !slices.ContainsFunc(c.Ancestors, isSpared) {
+		return cmp.Or(err, failure)
+	}
+	q.Generation = c.Generation
+	return nil
 }
 
 // explain replaces the error of an owner that does not know logs yet.
@@ -201,9 +224,11 @@ func (r *Reader) Entries(ctx context.Context, start Request, d Direction) iter.S
 		}
 		for isFirst := true; ; isFirst = false {
 			c, err := next()
-			if err != nil {
-				yield(Entry{}, r.explain(err))
-				return
+			for ; err != nil; c, err = next() {
+				if err = r.carryOver(ctx, &q, err); err != nil {
+					yield(Entry{}, r.explain(err))
+					return
+				}
 			}
 			if d == Live && (isFirst || len(c.Batches) == 0) && !yield(q.progress(&c), nil) {
 				return

@@ -14,6 +14,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
+	"chainmail/internal/upgrade"
 )
 
 // The pages of a segment. They are internal, so that only a read of the log shows them.
@@ -24,6 +25,9 @@ const (
 
 // SegmentKey returns the key of segment n of a log.
 func SegmentKey(owner protocol.Key, field string, n uint64) protocol.Key {
+	if field == PartitionField {
+		return protocol.Key{Type: owner.Type, Name: fmt.Sprintf("%s/%d", owner.Name, n)}
+	}
 	return protocol.Key{Type: owner.Type + protocol.SegmentSuffix, Name: fmt.Sprintf("%s%s/%d", SegmentPrefix(owner.Name), field, n)}
 }
 
@@ -36,7 +40,11 @@ func SegmentPrefix(key string) string {
 
 func parseSegmentName(name string) (field string, n uint64) {
 	_, name, _ = strings.Cut(name, "/")
-	field, number, _ := strings.Cut(name, "/")
+	field, number, hasField := strings.Cut(name, "/")
+	if !hasField {
+		field = PartitionField
+		number = name
+	}
 	n, _ = strconv.ParseUint(number, 10, 64)
 	return field, n
 }
@@ -49,14 +57,18 @@ type Asker interface {
 // segment is the state of a segment's key. Its generation is 0 if it has none.
 type segment struct {
 	pages      protocol.Pages
+	prefix     string // of the pages with entries
 	generation uint64
-	owner      string // the name of the key that has the log
+	owner      string // the name of the key that has the log; "" in a topic
 }
 
 func openSegment(pages protocol.Pages) segment {
+	if _, isOfTopic := pages.Data(batchesPage); isOfTopic {
+		return segment{pages: pages, prefix: batchesPage, generation: topicGeneration}
+	}
 	data, _ := pages.Data(ownerPage)
 	r := binenc.NewReader(data)
-	return segment{pages, r.Number(), string(r.Rest())}
+	return segment{pages, entriesPrefix, r.Number(), string(r.Rest())}
 }
 
 // RunSegment runs a method of logs, or an operator's restore or delete, on a segment.
@@ -66,21 +78,35 @@ func RunSegment(e *protocol.Execute, m *messages.Message, a Asker) (x *protocol.
 	switch e.Method {
 	case protocol.ReadSegmentMethod, OwnReadMethod:
 		x.Body, err = s.serveRead(e)
+	case TopicReadMethod, TopicOwnReadMethod:
+		x.Body, err = s.serveTopicRead(e)
 	case storeMethod:
 		x.Changes = s.store(m)
-	case dropMethod:
+	case TopicStoreMethod:
+		x.Changes = []protocol.Change{{Name: batchesPage, Data: encode(e.Body)}}
+	case dropMethod, TopicDropMethod:
 		x.Body = e.Body
-		x.Changes, err = s.drop(e.Key, a)
+		x.Changes = []protocol.Change{{Delete: true}}
+		if e.Method == dropMethod || e.Cluster >= upgrade.ListedSegments {
+			x.Changes, err = s.drop(e.Key, a)
+		}
 	case protocol.DeleteMethod: // for one that a declared loss has left behind
 		x.Changes, err = s.drop(e.Key, a)
 		if err == nil && len(x.Changes) == 0 {
-			err = protocol.Errorf(protocol.AppInvalid, "it is a segment of a log; trim the log, or delete the key that has it")
+			err = protocol.Errorf(protocol.AppInvalid, "it is a segment that its log or topic lists; "+
+				"trim the log, delete the key that has it, or lower the topic's retention")
 		}
 	case redactMethod:
 		x.Body = e.Body
 		var q sweep
 		if err = decode(e.Body, &q); err == nil {
-			x.Changes, err = s.redact(q.Redaction)
+			x.Changes, err = s.redact(q.redactions()...)
+		}
+	case TopicRedactMethod:
+		x.Body = e.Body
+		var all Erasures
+		if err = decode(e.Body, &all); err == nil {
+			x.Changes, err = s.rewrite(all.Apply)
 		}
 	case protocol.RestoreMethod:
 		var result kinds.Restored
@@ -115,6 +141,9 @@ func (s segment) askOwner(k protocol.Key, a Asker) (l listing, _ error) {
 		return l, nil
 	}
 	owner := protocol.Key{Type: strings.TrimSuffix(k.Type, protocol.SegmentSuffix), Name: s.owner}
+	if s.prefix == batchesPage {
+		owner.Name, _, _ = strings.Cut(k.Name, "/")
+	}
 	answer, err := a.AskKey(protocol.Request{Key: owner, Method: listsMethod, Body: []byte(k.Name)})
 	if err == nil {
 		err = decode(answer, &l)
@@ -131,32 +160,52 @@ func (s segment) drop(k protocol.Key, a Asker) ([]protocol.Change, error) {
 	return []protocol.Change{{Delete: true}}, nil
 }
 
-func (s segment) redact(all ...Redaction) (changes []protocol.Change, _ error) {
-	for p := range s.pages.Under(entriesPrefix, "") {
+func (s segment) redact(all ...Redaction) ([]protocol.Change, error) {
+	return s.rewrite(func(b *Batch) (bool, error) { return applyAll(all, b), nil })
+}
+
+// rewrite passes each batch to f, which reports whether it has changed it. It returns the pages that differ.
+func (s segment) rewrite(f func(*Batch) (bool, error)) (changes []protocol.Change, _ error) {
+	for p := range s.pages.Under(s.prefix, "") {
 		batches, err := parsePage(p)
 		if err != nil {
 			return nil, err
 		}
-		if redactAll(batches, all) {
-			changes = append(changes, protocol.Change{Name: p.Name, Data: encode(batches)})
+		hasChanged := false
+		for i := range batches {
+			isChanged, err := f(&batches[i])
+			if err != nil {
+				return nil, err
+			}
+			hasChanged = hasChanged || isChanged
+		}
+		if hasChanged {
+			changes = append(changes, protocol.Change{Name: p.Name, Data: encodePage(p.Name, batches)})
 		}
 	}
 	return changes, nil
 }
 
-// redactAll applies redactions, and reports whether a batch has changed.
-func redactAll(batches []Batch, all []Redaction) (hasChanged bool) {
-	for _, r := range all {
-		for i := range batches {
-			hasChanged = r.apply(&batches[i]) || hasChanged
-		}
-	}
-	return hasChanged
+// applyAll applies redactions, and reports whether b has changed.
+func applyAll(all []Redaction, b *Batch) bool {
+	return slices.ContainsFunc(all, func(r Redaction) bool { return r.apply(b) })
 }
 
-func parsePage(p *protocol.Page) (batches []Batch, _ error) {
-	if decode(p.Data, &batches) != nil {
-		return nil, kinds.Undecodable(entriesPrefix, "the entries of a log")
+func encodePage(name string, batches []Batch) []byte {
+	if name == batchesPage {
+		return encode(encode(batches))
+	}
+	return encode(batches)
+}
+
+func parsePage(p *protocol.Page) (batches []Batch, err error) {
+	data := p.Data
+	if p.Name == batchesPage {
+		data = nil // or it would be decoded into the page
+		err = decode(p.Data, &data)
+	}
+	if err != nil || decode(data, &batches) != nil {
+		return nil, kinds.Undecodable(p.Name, "the entries of a log")
 	}
 	return batches, nil
 }
@@ -180,7 +229,9 @@ func (s segment) restore(e *protocol.Execute, a Asker) (kinds.Restored, []protoc
 	}
 	want := kinds.PagesAfter(saved.pages.Each(), redacted)
 	// The key's tail has the entries after the listed end too. No redaction would look for them here.
-	maps.DeleteFunc(want, func(page string, _ []byte) bool { return page != ownerPage && page >= numbered(entriesPrefix, l.End) })
+	maps.DeleteFunc(want, func(page string, _ []byte) bool {
+		return strings.HasPrefix(page, entriesPrefix) && page >= numbered(entriesPrefix, l.End)
+	})
 	have := kinds.PagesAfter(s.pages.Each(), nil)
 	differsOnlyInRedactions := s.has(l) && len(have) == len(want)
 	if maps.EqualFunc(have, want, bytes.Equal) || differsOnlyInRedactions && !o.Overwrite {
@@ -198,8 +249,8 @@ func (s segment) restore(e *protocol.Execute, a Asker) (kinds.Restored, []protoc
 
 // has reports whether the segment has the last entry that its key expects of it.
 func (s segment) has(l listing) bool {
-	_, exists := (&segmentReader{segment: s}).at(l.End - 1)
-	return exists && s.generation == l.Generation
+	b, exists := (&segmentReader{segment: s}).at(l.End - 1)
+	return exists && b.End() == l.End && s.generation == l.Generation
 }
 
 // segmentReader decodes the pages of a segment as they are needed.
@@ -209,12 +260,15 @@ type segmentReader struct {
 	err     error
 }
 
+// at returns the batch that has an offset.
 func (r *segmentReader) at(offset uint64) (Batch, bool) {
-	isDecoded := func() bool { return len(r.batches) > 0 && offset-r.batches[0].Offset < uint64(len(r.batches)) }
+	isDecoded := func() bool {
+		return len(r.batches) > 0 && r.batches[0].Offset <= offset && offset < r.batches[len(r.batches)-1].End()
+	}
 	if !isDecoded() {
 		var last *protocol.Page
-		for p := range r.pages.Under(entriesPrefix, "") {
-			if p.Name <= numbered(entriesPrefix, offset) {
+		for p := range r.pages.Under(r.prefix, "") {
+			if p.Name == batchesPage || p.Name <= numbered(entriesPrefix, offset) {
 				last = p
 			}
 		}
@@ -225,7 +279,8 @@ func (r *segmentReader) at(offset uint64) (Batch, bool) {
 	if !isDecoded() {
 		return Batch{}, false
 	}
-	return r.batches[offset-r.batches[0].Offset], true
+	_, rest := cut(r.batches, offset)
+	return rest[0], true
 }
 
 // serveRead answers a redirect. The answer has no batches if the segment lacks the offset.
@@ -245,9 +300,15 @@ func (s segment) serveRead(e *protocol.Execute) ([]byte, error) {
 	isPaused := e.Delivery.IsPaused(strings.TrimSuffix(e.Key.Type, protocol.SegmentSuffix), owner)
 	// This member may not know yet of a pause that the key's owner knows of.
 	if len(batches) == 0 && (isPaused || e.Version < q.Version) {
-		return nil, protocol.Errorf(protocol.AppUnavailable, "the segment of a log lacks offset %d while durable messages "+
-			"are paused; finish the restore, or run: cluster messages resume", q.Offset)
+		return nil, errNotRestored(q.Offset)
 	}
-	redactAll(batches, q.Pending)
+	for i := range batches {
+		applyAll(q.Pending, &batches[i])
+	}
 	return encode(batches), r.err
+}
+
+func errNotRestored(offset uint64) error {
+	return protocol.Errorf(protocol.AppUnavailable, "the segment lacks offset %d while durable messages are paused; "+
+		"finish the restore, or run: cluster messages resume", offset)
 }

@@ -20,8 +20,9 @@ func IsUpkeep(page string, data []byte) bool {
 	if status == "" {
 		return strings.HasPrefix(page, protocol.PendingPrefix)
 	}
+	isStore := protocol.IsSegmentType(m.To.Type) || m.Method == protocol.TopicStoreMethod || m.Method == protocol.TopicStoredMethod
 	// Runs and subscriptions tag their internal messages, which make them go on.
-	return err == nil && status != Dead && protocol.IsInternal(m.Method) && (m.Tag == "" || protocol.IsSegmentType(m.To.Type))
+	return err == nil && status != Dead && protocol.IsInternal(m.Method) && (m.Tag == "" || isStore)
 }
 
 // Hold changes the saved pages of e's key so that a restore repeats none of their work, and returns the number of dead

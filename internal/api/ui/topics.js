@@ -13,13 +13,16 @@ function subscribersOf(topic) {
   return Array.from(groups.values(), parts => ({ ...parts[0], lag: sum(parts, s => s.lag), error: parts.find(s => s.error)?.error }));
 }
 
+// retainedIn counts the events of a partition. The last gap may be open, and then lies beyond its end.
+const retainedIn = p => p.next - p.first - sum(p.gaps ?? [], gap => Math.min(gap.to, p.next) - gap.from);
+
 export function TopicsPage() {
   const topics = useLoad(get, "topics", () => refreshMs);
   const row = topic => {
     const subscribers = subscribersOf(topic);
     return [
       html`<a href=${pageURL("topics", topic.name)}>${topic.name}</a>${topic.feed_of && html`<small>changes of ${topic.feed_of}</small>`}`,
-      count(sum(topic.partitions, p => p.next - p.first), "event", "events"),
+      count(sum(topic.partitions, retainedIn), "event", "events"),
       bytes(sum(topic.partitions, p => p.bytes)),
       subscribers.length,
       html`${Math.max(0, ...subscribers.map(s => s.lag))}
