@@ -166,8 +166,8 @@ func TestRestoreOfOutcomesOfDeletedKey(t *testing.T) {
 	})
 }
 
-// Without overwrite, a deleted key keeps its newer messages. The calls that have sent them must not run again,
-// wherever their outcomes are. The others must.
+// Without overwrite, a deleted key with newer messages stays as it is. The calls that have sent them must not run
+// again, wherever their outcomes are.
 func TestRestoreKeepsOutcomesOfKeptMessages(t *testing.T) {
 	x := newTickets(actor.Options[steps]{})
 	pay := actor.Handle(x.typ, "pay", func(ctx context.Context, s *steps, padding int) ([]byte, error) {
@@ -179,8 +179,8 @@ func TestRestoreKeepsOutcomesOfKeptMessages(t *testing.T) {
 		overwrite bool
 		want      int // effects in the restored state
 	}{
-		"outcome in the actor": {want: 2},
-		"outcome in a record":  {padding: dedup.MaxKeptOutcomeBytes, want: 2},
+		"outcome in the actor": {},
+		"outcome in a record":  {padding: dedup.MaxKeptOutcomeBytes},
 		"overwrite":            {overwrite: true, want: 3},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -414,7 +414,7 @@ func TestQueriesTakeNoIdempotencyKey(t *testing.T) {
 	})
 }
 
-// A restore brings a deleted key back, and leaves the messages alone that it still has.
+// Without overwrite, a restore leaves a deleted key alone while it has newer messages.
 func TestRestoreKeepsMessagesOfDeletedKey(t *testing.T) {
 	m := newMailer()
 	m.run(t, func(t *testing.T, c *chainmailtest.Cluster) {
@@ -424,8 +424,10 @@ func TestRestoreKeepsMessagesOfDeletedKey(t *testing.T) {
 		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"late"}, Delay: time.Hour, ThenDelete: true}))
 		must(restoretest.Key(ctx, c.Any(), "mailer", "a", saved.Pages, false))
 		c.Skip(time.Hour)
-		m.want(t, c, "a", "saved")
+		m.want(t, c, "a", "")
 		m.want(t, c, "b", "late")
+		must(restoretest.Key(ctx, c.Any(), "mailer", "a", saved.Pages, false))
+		m.want(t, c, "a", "saved")
 	})
 }
 

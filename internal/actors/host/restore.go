@@ -30,7 +30,9 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 		} else if !h.hasType(e.Key.Type) {
 			r.MaxSchema = math.MaxInt
 		}
-		if r.Hold {
+		// An older command never asks to hold. A key that was just deleted must still keep its upkeep, and come back.
+		isJustDeleted := !e.State.HasState() && e.State.HasPrefix(protocol.MessagePrefix)
+		if r.Hold || isJustDeleted && !r.Overwrite {
 			h.holdWork(d, e, &r)
 		}
 		x := r.Run()

@@ -178,10 +178,11 @@ func (r *Restore) Run() *protocol.Executed {
 
 func (r *Restore) answer(result Restored) RestoreAnswer {
 	isReplaced := result == Written || result == Kept && r.DryRun && r.Overwrite
+	wasHeldBefore := result == Same && r.IsSame()
 	switch {
-	case isReplaced || result == Same && r.IsSame(): // then an earlier attempt has held the work
+	case r.Hold && (isReplaced || wasHeldBefore):
 		return RestoreAnswer{result, r.Held}
-	case result == Expired && !r.Hold && r.e.Cluster < upgrade.HeldWork: // the sender may not know that result
+	case !r.Hold && result == Expired && r.e.Cluster < upgrade.HeldWork: // the sender may not know that result
 		return RestoreAnswer{Restored: Skipped}
 	}
 	return RestoreAnswer{Restored: result}
