@@ -16,7 +16,11 @@ const (
 	minBackupOverdue   = time.Minute
 )
 
-const alertsPage = "see docs/operate/alerts.md#chainmailbackup"
+const (
+	damagedHint = "see docs/operate/alerts.md#chainmailbackupdamaged"
+	overdueHint = "see docs/operate/alerts.md#chainmailbackupoverdue"
+	failsHint   = "see docs/operate/alerts.md#chainmailbackupfails"
+)
 
 // addBackups adds the problems of scheduled backups.
 func (l *problemList) addBackups(f facts) {
@@ -56,9 +60,9 @@ func (l *problemList) addSchedule(f facts) {
 func (l *problemList) addLastBackup(b *admin.BackupStatus) {
 	switch {
 	case b.Broken:
-		l.add(levelWarning, "a backup is damaged or missing, and no new one has followed yet: "+b.Damage, alertsPage+"damaged")
+		l.add(levelWarning, "a backup is damaged or missing, and no new one has followed yet: "+b.Damage, damagedHint)
 	case b.Damage != "":
-		l.add(levelNotice, "a backup was damaged or missing, so a new chain has begun: "+b.Damage, alertsPage+"damaged")
+		l.add(levelNotice, "a backup was damaged or missing, so a new chain has begun: "+b.Damage, damagedHint)
 	}
 	why := ""
 	if b.Error != "" {
@@ -67,10 +71,10 @@ func (l *problemList) addLastBackup(b *admin.BackupStatus) {
 	isOverdue := b.Age > max(maxBackupIntervals*b.Every, minBackupOverdue)
 	switch {
 	case isOverdue && b.Last.IsZero():
-		l.add(levelWarning, "there is no backup"+why, alertsPage+"overdue")
+		l.add(levelWarning, "there is no backup"+why, overdueHint)
 	case isOverdue:
-		l.add(levelWarning, fmt.Sprintf("the last backup is %s old%s", b.Age.Round(time.Second), why), alertsPage+"overdue")
+		l.add(levelWarning, fmt.Sprintf("the last backup is %s old%s", b.Age.Round(time.Second), why), overdueHint)
 	case b.Error != "":
-		l.add(levelNotice, "the last attempt to back up has failed"+why, alertsPage+"fails")
+		l.add(levelNotice, "the last attempt to back up has failed"+why, failsHint)
 	}
 }
