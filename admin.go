@@ -3,6 +3,7 @@ package chainmail
 import (
 	"cmp"
 	"context"
+	"io"
 
 	"chainmail/admin"
 	"chainmail/coordinator"
@@ -111,6 +112,46 @@ type Admin interface {
 	Indexes(ctx context.Context) []admin.IndexStatus
 	// Messages returns the interface to durable messages.
 	Messages() Messages
+
+	// Save writes a snapshot of all keys to the file at path, as `cluster snapshot save` does. The cluster keeps
+	// serving. The file gets its name only when it is complete. For backups on a schedule, see Config.Backup.
+	//
+	// The error matches ErrBadInput if the path or the options cannot be used, and also fs.ErrExist if the file
+	// exists. With ErrFlawed, there is a file all the same. If no leader answers for 30 seconds, its name is path
+	// plus ".uncoordinated", and the error also matches ErrNoLeader.
+	Save(ctx context.Context, path string, o admin.SaveOptions) (admin.Saved, error)
+	// Restore brings back the keys of a snapshot, as `cluster snapshot restore` does. from is the path of a file,
+	// or a destination as in Backup.To. Restore reads the whole snapshot before it writes. It merges: keys that
+	// were created later stay. Meanwhile, the restored keys get no durable messages and no calls with an
+	// idempotency key.
+	//
+	// A whole snapshot in a new cluster continues its messages and workflows. After any other restore, those
+	// that could take effect twice wait for an operator, and the result counts them.
+	//
+	// Nothing has changed if the error matches ErrBadInput, or ErrRefused, which asks to end an upgrade first.
+	// After ErrInterrupted, delivery stays paused until the same restore succeeds. With ErrIncomplete or ErrFlawed,
+	// the result is valid. Keys are left out if they have another state, or are pinned to a missing member.
+	Restore(ctx context.Context, from string, o admin.RestoreOptions) (admin.Restored, error)
+	// Export writes the states of an actor type to w in key order, with the entries of their logs, as `cluster
+	// actors export` does. The format is JSON Lines or CSV. An export is not a backup: it lacks undelivered
+	// messages, and reads its keys at different times.
+	//
+	// The error matches rpc.ErrRejected if the type is unknown, or is a workflow or a topic, and rpc.ErrFailed
+	// if a key cannot be decoded. After an error, w lacks some rows.
+	Export(ctx context.Context, typ string, w io.Writer, o admin.ExportOptions) (admin.Exported, error)
+	// Import stores the rows in r as states of an actor type, as `cluster actors import` does. It runs no handler,
+	// but updates the indexes. It checks all rows before it stores the first, and keeps a large input in a
+	// temporary file meanwhile. The rows are not stored atomically.
+	//
+	// The error matches ErrBadInput if rows are wrong, and names up to ten of their lines. It matches
+	// rpc.ErrRejected as for Export. Only after ErrInterrupted may some rows be stored.
+	Import(ctx context.Context, typ string, r io.Reader, o admin.ImportOptions) (admin.Imported, error)
+	// FinalizeUpgrade raises the cluster version to the newest one that the members support, as `cluster upgrade
+	// finalize` does. It returns the version that the cluster has then. It cannot be undone: no older program can
+	// be started afterwards. It does nothing if the version is the newest.
+	//
+	// The error matches ErrRefused while a member has an older program, and ErrNoLeader as for Coordinator.
+	FinalizeUpgrade(ctx context.Context, o admin.UpgradeOptions) (version int, _ error)
 
 	// PlanLoss is a dry run of DeclareLost: it returns what would be given up. It estimates the number
 	// of keys from the counts that the other members report.

@@ -25,7 +25,7 @@ const notPublic = "\n// The Go names in this package may change with every versi
 func TestAPINamesOnlyPublicTypes(t *testing.T) {
 	t.Parallel()
 	public := publicPackages(t, ".")
-	allowed := append([]string{"context", "encoding/json", "iter", "log/slog", "net", "net/http", "time",
+	allowed := append([]string{"context", "encoding/json", "io", "iter", "log/slog", "net", "net/http", "time",
 		"github.com/prometheus/client_golang/prometheus"}, public...)
 	for _, pkg := range importPackages(t, ".", public) {
 		for _, name := range pkg.Scope().Names() {

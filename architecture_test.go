@@ -80,7 +80,7 @@ var layers = []layer{
 	{packages: "internal/member"},
 	{packages: "internal/restore internal/transfer", without: httpAPI,
 		why: "an operation is below its interfaces, so that Go programs can call it"},
-	{packages: "internal/rows", without: httpAPI, why: "it knows only files"},
+	{packages: "internal/rows internal/save", without: httpAPI, why: "Go programs use them without HTTP"},
 	{packages: ".", without: optional + " github.com/hashicorp/hcl/v2", why: "embedders get them only if they import them"},
 	{packages: "chainmailtest server/internal/config internal/api server/metrics"},
 	{packages: "server/httpapi", without: optional + " github.com/spf13/cobra", why: "the HTTP API does not need the command"},

@@ -1,6 +1,8 @@
 package chainmail
 
 import (
+	"errors"
+
 	"chainmail/coordinator"
 	"chainmail/engine"
 	"chainmail/internal/member"
@@ -35,4 +37,17 @@ var (
 	ErrClusterVersion = coordinator.ErrClusterVersion
 	// ErrMemory means that a page in this member's memory did not match its checksum.
 	ErrMemory = engine.ErrMemory
+)
+
+// Errors of Admin.Save, Restore and Import. Test for them with errors.Is.
+var (
+	// ErrBadInput means that a snapshot, the rows of an import or the options are wrong. Nothing was changed.
+	ErrBadInput = errors.New("bad input")
+	// ErrInterrupted means that a restore or an import has failed after it began to write. Call it again.
+	ErrInterrupted = errors.New("interrupted")
+	// ErrIncomplete means that a restore has left out keys, and has restored all others.
+	ErrIncomplete = errors.New("some keys were not restored")
+	// ErrFlawed means that a snapshot was saved or restored, but that its keys may not fit each other. For
+	// example, it was saved without a leader, or during a restore.
+	ErrFlawed = errors.New("the snapshot is flawed")
 )

@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
+	"path/filepath"
 	"time"
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/rpc"
 )
 
@@ -87,4 +90,46 @@ func Example_ownType() {
 	// 10 <nil>
 	// true
 	// 5 <nil>
+}
+
+// A program can back up its cluster, and restore it after all disks are lost. It needs no HTTP API for that.
+func Example_backup() {
+	ctx, done := context.WithTimeout(context.Background(), time.Minute)
+	defer done()
+	check := func(_ any, err error) {
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
+	dir, err := os.MkdirTemp("", "bank")
+	check(dir, err)
+	defer os.RemoveAll(dir)
+	disk, monday, tuesday := filepath.Join(dir, "data"), filepath.Join(dir, "monday.snap"), filepath.Join(dir, "tuesday.snap")
+	start := func() *chainmail.Node {
+		node, err := chainmail.Start(ctx, chainmail.Config{DataDir: disk, BindAddr: "127.0.0.1:0",
+			BootstrapExpect: 1, Replicas: 1, Types: []actor.Registered{Accounts}})
+		check(node, err)
+		check(node, node.WaitReady(ctx))
+		return node
+	}
+
+	node := start()
+	check(Book.Ask(ctx, node, "alice", 10))
+	check(node.Admin().Save(ctx, monday, admin.SaveOptions{}))
+	check(Book.Ask(ctx, node, "bob", 20))
+	check(node.Admin().Save(ctx, tuesday, admin.SaveOptions{Base: monday})) // only what has changed
+
+	node.Close()
+	check(disk, os.RemoveAll(disk))
+
+	node = start() // a new, empty cluster
+	defer node.Close()
+	restored, err := node.Admin().Restore(ctx, tuesday, admin.RestoreOptions{})
+	fmt.Println(restored.Written, "keys", err)
+	fmt.Println(Book.Ask(ctx, node, "alice", 1))
+	fmt.Println(Book.Ask(ctx, node, "bob", 1))
+	// Output:
+	// 2 keys <nil>
+	// 11 <nil>
+	// 21 <nil>
 }

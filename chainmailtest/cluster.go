@@ -43,6 +43,11 @@ type Options struct {
 	// through the Cluster then go through a client, which survives the crashes. With fewer than three members or
 	// replicas, the option implies Durable. Calls of private methods still go through a member.
 	CrashAfterEachStep bool
+	// Backup is a snapshot that New restores: a file, or a destination as in chainmail.Backup.To, of which it takes
+	// the newest backup. Saved messages and workflows continue, with the Dependencies of the test. Keys that are
+	// pinned to other members are left out. If the snapshot is from the future, as in a synctest bubble, the
+	// members' time of day begins at its time.
+	Backup string
 	// Config, if not nil, is called before each start of member i and may modify its
 	// configuration.
 	Config func(i int, c *chainmail.Config)
@@ -133,6 +138,10 @@ func New(t TB, o Options) *Cluster {
 		c.opts.Durable = o.Durable || min(o.Members, cmp.Or(o.Replicas, 3)) < 3
 		t.Cleanup(k.close) // runs before c.close, so that no member is restarted after that
 	}
+	saved := c.openBackup()
+	if saved != nil {
+		defer saved.Close()
+	}
 	voters := map[string]string{}
 	for i := range min(o.Members, maxVoters) {
 		m := c.start(i)
@@ -150,6 +159,9 @@ func New(t TB, o Options) *Cluster {
 		c.Add(more)
 	}
 	c.Settle()
+	if saved != nil {
+		c.restore(saved)
+	}
 	if o.CrashAfterEachStep {
 		// A call through a member would fail when that member crashes. A client survives the crash.
 		c.handle = calls.Via(survivingSender{calls.Of(c.Client()), anyMember{c}})

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"path/filepath"
 
 	"chainmail/internal/disk"
 	"chainmail/internal/textio"
@@ -69,26 +68,17 @@ func (c *cli) writeOutput(path string, write func(w io.Writer) error) error {
 	return write(c.stdout)
 }
 
-// replaceFile replaces path atomically: write fills a temporary file, which is then synced and
-// renamed. An interrupted command therefore leaves no partial file under the final name. Only
-// regular files are replaced; otherwise root could overwrite a device such as /dev/null.
+// replaceFile is disk.Replace for a command.
 func replaceFile(path string, write func(f *os.File) error) error {
-	if s, err := os.Stat(path); err == nil && !s.Mode().IsRegular() {
-		return usage("%s exists and is not a regular file; name another one", path)
-	}
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part-")
-	if err != nil {
+	return outputError(disk.Replace(path, write))
+}
+
+// outputError adds the exit code and the advice to an error of disk.Replace.
+func outputError(err error) error {
+	switch {
+	case errors.As(err, new(*disk.NameError)):
 		return usage("%v", err)
-	}
-	defer os.Remove(f.Name()) // fails harmlessly after a successful rename
-	defer f.Close()
-	if err = write(f); err == nil {
-		err = errors.Join(f.Sync(), f.Close())
-	}
-	if err == nil {
-		err = disk.Rename(f.Name(), path)
-	}
-	if errors.As(err, new(*os.PathError)) {
+	case errors.As(err, new(*os.PathError)):
 		return fail(exitFailed, "make room, or write the file to another disk", "%w", err)
 	}
 	return err

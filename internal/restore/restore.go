@@ -11,6 +11,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/batch"
+	"chainmail/internal/member"
 	"chainmail/internal/plural"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/upgrade"
@@ -287,9 +288,12 @@ func (r *restorer) writeAll(ctx context.Context) error {
 // isPlaced reports whether a member can store k. Otherwise it notes the member that k is pinned to. The other keys
 // are restored all the same.
 func (r *restorer) isPlaced(k snapshot.Key) bool {
-	to := protocol.PinnedTo(keyOf(k))
-	isPinned := r.placement.Count(k.Type) == membership.Pinned || r.newTypes[keyOf(k).Actor().Type] == membership.Pinned
-	if !isPinned || r.placement.Places(to) {
+	replicas := r.placement.Count(k.Type)
+	if r.newTypes[keyOf(k).Actor().Type] == membership.Pinned {
+		replicas = membership.Pinned
+	}
+	to, isMissing := member.MissingPin(&r.placement, keyOf(k), replicas)
+	if !isMissing {
 		return true
 	}
 	if !slices.Contains(r.result.MissingMembers, to) {

@@ -1,0 +1,149 @@
+package chainmail
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"chainmail/admin"
+	"chainmail/internal/backup"
+	"chainmail/internal/disk"
+	"chainmail/internal/restore"
+	"chainmail/internal/rows"
+	"chainmail/internal/save"
+	"chainmail/internal/snapshot"
+	"chainmail/internal/textio"
+	"chainmail/internal/transfer"
+)
+
+// This file connects Admin to the operations that the commands run too. It only converts options, results and errors.
+
+func (o operator) Save(ctx context.Context, path string, opt admin.SaveOptions) (admin.Saved, error) {
+	r, err := save.Run(ctx, save.Member{Self: o.n.self},
+		save.Options{Path: path, Base: opt.Base, Types: opt.Types, Overwrite: opt.Overwrite})
+	if err != nil {
+		return admin.Saved{}, classify(err)
+	}
+	saved := admin.Saved{Path: r.File}
+	for _, t := range r.Types {
+		saved.Keys += t.Keys
+		saved.Bytes += t.Bytes
+	}
+	if r.Flaw != nil {
+		return saved, classError{r.Flaw, ErrFlawed}
+	}
+	return saved, nil
+}
+
+func (o operator) Restore(ctx context.Context, from string, opt admin.RestoreOptions) (admin.Restored, error) {
+	if opt.Key != "" && opt.Type == "" { // the restore would take all keys
+		return admin.Restored{}, classError{fmt.Errorf("the key %q needs a type", opt.Key), ErrBadInput}
+	}
+	in, err := backup.Open(ctx, from, backup.OpenOptions{AsOf: opt.AsOf})
+	if err != nil {
+		return admin.Restored{}, classify(err)
+	}
+	defer in.Close()
+	options := restore.Options{Type: opt.Type, Key: opt.Key, Overwrite: opt.Overwrite, DryRun: opt.DryRun}
+	r, err := restore.Run(ctx, restore.OnMember(o.n.self, o.Limits().Queued), in.Chain, options)
+	return admin.Restored{Path: in.Path, Written: r.Written, Same: r.Same, Kept: r.Kept, Expired: r.Expired, Erased: r.Erased,
+		DeadLetters: r.DeadLetters, PausedRuns: r.PausedRuns}, classify(cmp.Or(err, r.Incomplete(options)))
+}
+
+func (o operator) Export(ctx context.Context, typ string, w io.Writer, opt admin.ExportOptions) (admin.Exported, error) {
+	cluster := transfer.Member{Self: o.n.self}
+	out := rows.ToLines(w)
+	if opt.CSV {
+		columns, err := cluster.Columns(ctx, typ)
+		if err != nil {
+			return admin.Exported{}, err
+		}
+		out = rows.ToTable(w, columns)
+	}
+	return transfer.Export(out, transfer.Rows(ctx, cluster, typ, opt.Prefix))
+}
+
+func (o operator) Import(ctx context.Context, typ string, r io.Reader, opt admin.ImportOptions) (admin.Imported, error) {
+	x := transfer.Import{Cluster: transfer.Member{Self: o.n.self}, Type: typ, Name: "input",
+		Keep: !opt.Overwrite, DryRun: opt.DryRun, Timeout: transfer.BatchTimeout}
+	columns, err := x.Cluster.Columns(ctx, typ)
+	if err != nil {
+		return admin.Imported{}, err
+	}
+	var notes []string
+	in := rows.Input{Reader: contextReader{ctx, r}, Name: x.Name, Key: opt.KeyColumn,
+		Note: func(text string) { notes = append(notes, text) }, Progress: func(int) {}}
+	var spool *transfer.Spool
+	if opt.CSV || opt.KeyColumn != "" {
+		spool, err = in.Table(columns)
+	} else {
+		spool, err = in.Lines()
+	}
+	if err != nil {
+		return admin.Imported{Notes: notes}, classify(err)
+	}
+	defer spool.Close()
+	total, err := x.Run(ctx, spool)
+	total.Notes = notes
+	return total, classify(err)
+}
+
+// contextReader ends with its context.
+type contextReader struct {
+	ctx context.Context
+	r   io.Reader
+}
+
+func (c contextReader) Read(p []byte) (int, error) {
+	if err := c.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return c.r.Read(p)
+}
+
+func (o operator) FinalizeUpgrade(ctx context.Context, opt admin.UpgradeOptions) (version int, _ error) {
+	if opt.Type != "" {
+		u, err := o.n.coord.FinalizeSchema(ctx, opt.Type)
+		return u.Version, err
+	}
+	u, err := o.n.coord.FinalizeUpgrade(ctx)
+	return u.Version, err
+}
+
+// classError is an error that also matches a public sentinel.
+type classError struct {
+	error
+	class error
+}
+
+func (e classError) Unwrap() []error { return []error{e.error, e.class} }
+
+// classify lets the error of an operation match the sentinel that Admin documents for it, if there is one.
+func classify(err error) error {
+	switch {
+	case has[*restore.InterruptedError](err), has[*transfer.StoreError](err):
+		return classError{err, ErrInterrupted}
+	case has[*restore.KeptError](err), has[*restore.MissingMembersError](err):
+		return classError{err, ErrIncomplete}
+	case has[*restore.FlawError](err):
+		return classError{err, ErrFlawed}
+	case has[*restore.VersionError](err), has[*restore.OldMembersError](err):
+		return classError{err, ErrRefused}
+	case has[*textio.Error](err), has[*restore.ReadError](err), has[*disk.NameError](err), backup.IsUnusable(err),
+		has[*backup.SeveralClustersError](err), has[*backup.HalfRestoreError](err),
+		slices.ContainsFunc(badInputs, func(bad error) bool { return errors.Is(err, bad) }):
+		return classError{err, ErrBadInput}
+	}
+	return err
+}
+
+var badInputs = []error{save.ErrOptions, save.ErrExists, save.ErrNoBase, snapshot.ErrBaseVersion, restore.ErrNotInSnapshot,
+	backup.ErrLocation, backup.ErrNoBackups, backup.ErrOneFile, backup.ErrFuture, backup.ErrTooEarly, backup.ErrClock}
+
+func has[E error](err error) bool {
+	_, ok := errors.AsType[E](err)
+	return ok
+}
