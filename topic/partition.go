@@ -89,7 +89,7 @@ func (d *definition) internal(name string, f func(p *partition, body []byte) err
 
 func (d *definition) definePartition(typ *actor.Type[state]) {
 	d.typ.OnRestore = keepSubscribers
-	d.internal(logs.TopicStoredMethod, (*partition).onStored)
+	d.internal(protocol.TopicStoredMethod, (*partition).onStored)
 	d.reminder = d.internal("@maintain", func(p *partition, _ []byte) error {
 		p.Head.RemindAt = 0
 		p.restartLostSweep()
@@ -215,8 +215,8 @@ func (p *partition) sealIfDue() (next int64) {
 	h.SealedAt = now
 	if h.SealTag == "" || !p.turn.OutboxIsFull() {
 		n, batches := p.log.Seal(strconv.FormatUint(p.turn.NextToken(), 10))
-		p.turn.Post(messages.Message{To: p.segmentKey(n), Method: logs.TopicStoreMethod, Body: batches,
-			ReplyTo: logs.TopicStoredMethod, Tag: h.SealTag})
+		p.turn.Post(messages.Message{To: p.segmentKey(n), Method: protocol.TopicStoreMethod, Body: batches,
+			ReplyTo: protocol.TopicStoredMethod, Tag: h.SealTag})
 	}
 	return after(now, resealAfter)
 }

@@ -11,16 +11,19 @@ import (
 	"testing"
 	"time"
 
+	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/logs"
+	"chainmail/internal/machine"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/restore"
 	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
+	"chainmail/internal/upgrade"
 	"chainmail/rpc"
 	"chainmail/topic"
 )
@@ -147,6 +150,30 @@ func TestRestoreOfSameStateChangesNothing(t *testing.T) {
 	})
 }
 
+// An older member must be able to take over the partition and its segments.
+func TestRestoreLeavesNoGapBeforeUpgrade(t *testing.T) {
+	log := topic.New[item]("log", topic.Options{Partitions: 1, MaxBytes: 3 * logs.SegmentBytes})
+	o := single(log)
+	o.Config = func(_ int, c *chainmail.Config) {
+		machine.Of(c).Supports = struct{ Oldest, Newest int }{1, upgrade.Histories - 1}
+	}
+	bubble(t, o, func(t *testing.T, c cluster) {
+		publish(t, log, c, 0, 1, logs.SegmentBytes)
+		b := save(t, c)
+		publish(t, log, c, 1, 1, 0)
+		for _, k := range b.keys {
+			must(restoretest.Key(t.Context(), c.Any(), k.Type, k.Key, k.Pages, true))
+		}
+		for n := 1; n <= 2; n++ {
+			publish(t, log, c, n, 1, logs.SegmentBytes)
+		}
+		wantListedSegments(t, c, 2)
+		if got := must(log.Describe(t.Context(), c)).Partitions[0]; got.First != 1 || got.Next != 3 {
+			t.Errorf("got %+v, want the offsets 1 and 2", got)
+		}
+	})
+}
+
 // The partition never sees the position of a reader that finds the gap in the cache of another.
 func TestSlowReaderIsToldOfRestore(t *testing.T) {
 	log := topic.New[item]("log", topic.Options{Partitions: 1})
@@ -266,7 +293,7 @@ func TestOperatorDeletesOnlyUnlistedSegment(t *testing.T) {
 			return err
 		}
 		publish(t, log, c, 0, 1, logs.SegmentBytes)
-		wantError(t, send("0/7", logs.TopicStoreMethod, must(actor.CBOR.Marshal([]logs.Batch{{Offset: 9, Count: 1}}))), nil)
+		wantError(t, send("0/7", protocol.TopicStoreMethod, must(actor.CBOR.Marshal([]logs.Batch{{Offset: 9, Count: 1}}))), nil)
 		wantError(t, send("0/7", protocol.DeleteMethod, nil), nil)
 		wantError(t, send("0/0", protocol.DeleteMethod, nil), rpc.ErrRejected)
 		wantListedSegments(t, c, 1)

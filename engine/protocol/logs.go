@@ -21,7 +21,7 @@ const (
 	ReadLogMethod = "@log"
 	// ReadSegmentMethod reads a segment. Its body begins with the name of the key that has the log.
 	ReadSegmentMethod = "@log.segment"
-	// TopicStoreMethod fills the segment of a topic, and TopicStoredMethod gets its reply.
+	// TopicStoreMethod fills the segment of a topic with the batches in its body. TopicStoredMethod gets its reply.
 	TopicStoreMethod  = "@store"
 	TopicStoredMethod = "@stored"
 	// ListsSegmentMethod asks the key of a log what it expects of a segment.

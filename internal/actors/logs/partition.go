@@ -23,10 +23,9 @@ const (
 	batchesPage    = "Batches" // a CBOR byte string with the batches in CBOR
 )
 
-// The methods of a topic's segments, and those that get their replies. Stored messages have these names.
+// The methods of a topic's segments, and those that get their replies, besides protocol.TopicStoreMethod. Stored
+// messages have these names.
 const (
-	TopicStoreMethod    = protocol.TopicStoreMethod // body: the batches
-	TopicStoredMethod   = protocol.TopicStoredMethod
 	TopicDropMethod     = "@drop"
 	TopicRedactMethod   = "@redact" // body and answer: Erasures
 	TopicRedactedMethod = "@redacted"
@@ -43,8 +42,8 @@ const (
 
 // isTopicMessage reports whether a durable message is one between a partition and its segments.
 func isTopicMessage(method string) bool {
-	return slices.Contains([]string{TopicStoreMethod, TopicStoredMethod, TopicDropMethod, TopicRedactMethod,
-		TopicRedactedMethod}, method)
+	return slices.Contains([]string{protocol.TopicStoreMethod, protocol.TopicStoredMethod, TopicDropMethod,
+		TopicRedactMethod, TopicRedactedMethod}, method)
 }
 
 // IsForTopicSegment reports whether RunSegment runs a request to a topic, other than a restore or a delete.

@@ -82,7 +82,7 @@ func RunSegment(e *protocol.Execute, m *messages.Message, a Asker) (x *protocol.
 		x.Body, err = s.serveTopicRead(e)
 	case storeMethod:
 		x.Changes = s.store(m)
-	case TopicStoreMethod:
+	case protocol.TopicStoreMethod:
 		x.Changes = []protocol.Change{{Name: batchesPage, Data: encode(e.Body)}}
 	case dropMethod, TopicDropMethod:
 		x.Body = e.Body
