@@ -129,9 +129,9 @@ func restoreTable(w io.Writer, r restored, o restore.Options) {
 	count(r.Expired, "expired key", "expired keys", would+"skipped")
 	count(r.Erased, "erased key", "erased keys", would+"skipped")
 	count(r.Feeds, "partition of a change feed", "partitions of change feeds", "with later events "+would+"skipped")
-	count(r.DeadLetters, "saved message", "saved messages", would+"held as dead letters")
+	count(r.DeadLetters, "dead letter", "dead letters", would+"made of saved messages and reminders")
 	count(r.PausedRuns, "run", "runs", would+"paused")
-	count(len(r.AbandonedTypes), "type", "types", "that no member has "+would+"restored as abandoned: "+oneLine(strings.Join(r.AbandonedTypes, ", ")))
+	count(len(r.AbandonedTypes), "type", "types", would+"restored as abandoned: "+oneLine(strings.Join(r.AbandonedTypes, ", ")))
 }
 
 // sayWhatWaits names the commands for the work that a restore leaves to the operator.
@@ -145,7 +145,7 @@ func (c *cli) sayWhatWaits(r restore.Result) {
 			"then for each, run: cluster workflow resume TYPE ID, or: cluster workflow terminate TYPE ID")
 	}
 	if len(r.AbandonedTypes) > 0 {
-		c.say("a program with an abandoned type finds its keys; to see them, run: cluster actors list TYPE")
+		c.say("no member has an abandoned type, but a later program with it finds its keys; to see them, run: cluster actors list TYPE")
 	}
 }
 

@@ -6,9 +6,11 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/batch"
 	"chainmail/internal/member"
@@ -305,11 +307,13 @@ func (r *restorer) isPlaced(k snapshot.Key) bool {
 // send restores some keys of one pass.
 func (r *restorer) send(ctx context.Context, keys []snapshot.Key) error {
 	var ofFeeds, others []snapshot.Key
-	unsent := 0
+	var unsent Restored
 	for _, k := range keys {
 		switch _, isNew := r.newTypes[keyOf(k).Actor().Type]; {
 		case isNew && r.DryRun: // the type is not registered, so the cluster has none of its keys
-			unsent++
+			unsent.Written++
+		case !r.holds && !r.result.Continues && hasExpired(k): // an older owner would delete the live key
+			unsent.Expired++
 		case slices.Contains(r.feeds, actorType(k.Type)):
 			ofFeeds = append(ofFeeds, k)
 		default:
@@ -329,7 +333,7 @@ func (r *restorer) send(ctx context.Context, keys []snapshot.Key) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.result.add(passOf(keys[0]), Restored{Written: unsent}, inFeeds, n)
+	r.result.add(passOf(keys[0]), unsent, inFeeds, n)
 	r.result.Feeds += len(inFeeds.Kept)
 	for _, i := range n.Kept {
 		r.result.Kept = append(r.result.Kept, others[i].Type+"/"+others[i].Key)
@@ -337,6 +341,12 @@ func (r *restorer) send(ctx context.Context, keys []snapshot.Key) error {
 	r.sent += len(keys)
 	r.Progress(r.verified, r.sent)
 	return nil
+}
+
+// hasExpired reports whether the TTL of a saved key has passed, by the clock of this process.
+func hasExpired(k snapshot.Key) bool {
+	at := due.WallIn(k.Pages[protocol.ExpiryPage])
+	return at != 0 && at <= due.WallOf(time.Now())
 }
 
 func (r *restorer) write(ctx context.Context, keys []snapshot.Key, o kinds.RestoreOptions) (Restored, error) {
@@ -354,7 +364,7 @@ func (r *restorer) write(ctx context.Context, keys []snapshot.Key, o kinds.Resto
 	return n, nil
 }
 
-// add counts the answers for keys of the pass that typ belongs to.
+// add counts the answers for the keys of one pass.
 func (r *Result) add(p pass, answers ...Restored) {
 	for _, n := range answers {
 		r.DeadLetters += n.DeadLetters

@@ -25,7 +25,7 @@ type Summary struct {
 
 	needsRecords bool // some key has moved outcomes to keys of protocol.OutcomeType, and they have not expired
 	hasImports   bool // some key is under dedup.ImportedPrefix
-	hasWork      bool // some key has a message, a reminder or background work, or has expired
+	hasWork      bool // some key has a message, a reminder or background work
 	hasPass      [passes]bool
 }
 
@@ -50,20 +50,17 @@ func (s *Summary) Add(k snapshot.Key) {
 	if to := protocol.PinnedTo(keyOf(k)); to != k.Key && slices.Contains(s.Members, to) {
 		s.Types[i].pinned++
 	}
-	now := due.WallOf(time.Now())
-	if moved := dedup.Outcome(k.Pages[dedup.MovedPage]); moved != nil && moved.ExpiresAt() > now {
+	if moved := dedup.Outcome(k.Pages[dedup.MovedPage]); moved != nil && moved.ExpiresAt() > due.WallOf(time.Now()) {
 		s.needsRecords = true
 	}
 	s.hasImports = s.hasImports || dedup.IsImported(k.Type, k.Key)
 	s.hasPass[passOf(k)] = true
-	s.hasWork = s.hasWork || hasWork(k, now)
+	s.hasWork = s.hasWork || hasWork(k)
 }
 
-func hasWork(k snapshot.Key, now due.Wall) bool {
-	for page, data := range k.Pages {
-		isExpired := page == protocol.ExpiryPage && due.WallIn(data) <= now && passOf(k) == actorPass
-		isStored := strings.HasPrefix(page, protocol.MessagePrefix) || strings.HasPrefix(page, due.ReminderPrefix)
-		if isExpired || isStored || page == protocol.ActivePage {
+func hasWork(k snapshot.Key) bool {
+	for page := range k.Pages {
+		if strings.HasPrefix(page, protocol.MessagePrefix) || strings.HasPrefix(page, due.ReminderPrefix) || page == protocol.ActivePage {
 			return true
 		}
 	}

@@ -303,16 +303,20 @@ func TestRestoreBeforeUpgradeIsFinal(t *testing.T) {
 		upgrade.Features = released[:upgrade.HeldWork]
 		s := newSceneWith(t, chainmailtest.Options{Durable: true}, accounts)
 		ask(s, deposit, "eve", 1)
+		ask(s, deposit, "cy", 1)
+		ask(s, expireIn, "cy", time.Second)
 		in := s.saveUndelivered(func() { ask(s, pay, "ada", "bob") })
 		if _, err := restore.Run(s.ctx, restoretest.On(s.Any()), in, everything); !errors.As(err, new(*restore.OldMembersError)) {
 			t.Errorf("with an old member: got %v, want a refusal", err)
 		}
 		ask(s, deposit, "eve", 1)
 		s.restore(in, restore.Options{Type: "account", Key: "eve", Overwrite: true}, counts{written: 1})
+		time.Sleep(time.Second)
+		s.restore(in, restore.Options{Type: "account", Key: "cy", Overwrite: true}, counts{expired: 1})
 
 		upgrade.Features = released
 		s.rollOut(accounts)
-		s.restore(in, everything, counts{written: 1, deadLetters: 1})
+		s.restore(in, everything, counts{written: 1, expired: 1, deadLetters: 1})
 		s.Skip(time.Minute)
 		s.wantBalance("bob", 100)
 	})
