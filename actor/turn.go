@@ -76,7 +76,8 @@ func (t *Turn) Delete() { t.t.Delete() }
 //
 // The answer of the running handler is kept, so put no personal data into it. The messages that the key has
 // sent to other keys are still delivered. For those of earlier handlers, replies and failures are dropped.
-// docs/operate/erase.md lists what remains.
+// The key keeps a mark for a year or more, so that no restore brings its data back. docs/operate/erase.md lists
+// what remains.
 //
 // Before cluster version 4, Erase makes the handler fail with rpc.ErrUnavailable. It also makes a query fail.
 func (t *Turn) Erase() { t.t.Erase() }

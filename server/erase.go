@@ -80,7 +80,7 @@ func (x erasure) printStatus(ctx context.Context, cl *api.Client) error {
 // wait returns once the erasure is complete. It outlasts the failures of members, as the erasure does.
 func (x erasure) wait(ctx context.Context, cl *api.Client) error {
 	cl.FailFast = false
-	waitsFor := "an answer"
+	waitsFor, needsOperator := "an answer", false
 	err := poll(ctx, func() (bool, error) {
 		status, err := api.GetErasure.At(x.key.Type, x.key.Key).Call(ctx, cl, nil)
 		if err != nil && !isTransient(err) && !isMemberInTrouble(err) {
@@ -88,9 +88,12 @@ func (x erasure) wait(ctx context.Context, cl *api.Client) error {
 		}
 		waitsFor = cmp.Or(status.WaitsFor, waitsFor)
 		x.c.progress("waiting for %s", waitsFor)
-		return err == nil && !status.Pending, nil
+		needsOperator = status.NeedsOperator
+		return err == nil && (!status.Pending || needsOperator), nil
 	})
 	switch {
+	case needsOperator:
+		return fail(exitGaveUp, x.statusCommand(), "the erasure of %s is not complete, and waits for %s", x, waitsFor)
 	case err == nil:
 		x.c.say("erased %s", x)
 		x.warnOfMessages(ctx, cl)

@@ -81,3 +81,19 @@ func TestActorsEraseNeedsClusterVersion(t *testing.T) {
 		s.expect("kv get a", exitOK, "kept")
 	})
 }
+
+func TestActorsEraseFailsForRemovedFeed(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		types := []actor.Registered{topic.NewKVFeed("values", topic.Options{Partitions: 1})}
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 1, Durable: true,
+			Config: func(_ int, c *chainmail.Config) { c.Types = types }})}
+		s.expect("kv put a secret", exitOK)
+		s.Skip(0)
+		types = nil
+		s.Restart(0)
+		s.Settle()
+		s.expect("actors erase kv a --yes", exitGaveUp, "not complete", "the topic values", "delete the keys")
+		s.expect("actors delete values 0 --yes", exitOK)
+		s.expect("actors erase kv a --yes", exitOK, "erased kv/a")
+	})
+}

@@ -19,13 +19,16 @@ var (
 	ErrTimeout = errors.New("no signal has come in time")
 	// ErrConflict is the error of a start with the ID of a run that has another input.
 	ErrConflict = errors.New("a run with this ID was started with another input")
-	// ErrEnded is the error of a signal that the run will never take, and of a start after a cancellation.
+	// ErrEnded is the error of a signal that the run will never take, and of a start after a cancellation
+	// or an erasure.
 	ErrEnded = errors.New("the run has ended")
 	// ErrDeadline is the error of a run that was canceled because of Options.Timeout.
 	ErrDeadline = errors.New("the run has not ended by its deadline")
 	// ErrUnanswered is the error of an Update that the run has taken, and will never answer.
 	ErrUnanswered = errors.New("the run has taken the update, and has not answered it")
 )
+
+var errErased = fmt.Errorf("%w, and was erased; it does not start again, so give a new run another ID", ErrEnded)
 
 // The numeric codes under which this package's errors, such as ErrCanceled, are stored and sent.
 // They are keys of actor.Options.Errors.

@@ -65,6 +65,8 @@ func (t *turn) addSignal(name, value string) (Receipt, error) {
 	switch {
 	case t.isEnding():
 		return Receipt{}, fmt.Errorf("%w, or is about to; it is %s", ErrEnded, t.status())
+	case t.Run.Status == "" && t.host.WasErased():
+		return Receipt{}, errErased
 	case !t.fitsSignal(name, value, t.host.StateLimit()):
 		class := rpc.ErrOverloaded
 		// A durable message would be retried, and the awaited signal may be queued behind it.

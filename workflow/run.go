@@ -110,6 +110,9 @@ func (t *turn) start(input string) error {
 	case t.Run.Status.HasEnded():
 		// It was canceled or terminated while it was Pending, and a late start must not undo that.
 		return fmt.Errorf("%w as %s before its start", ErrEnded, t.Run.Status)
+	case t.Run.Status == "" && t.host.WasErased():
+		// The start may be a repeat, and nothing is left that could tell.
+		return errErased
 	case len(input)+stepOverhead > min(t.host.StateLimit(), t.freeBytes()):
 		return protocol.Errorf(protocol.AppInvalid, "an input of %d bytes leaves no room for a step; raise limits.max_message", len(input))
 	default:

@@ -250,7 +250,7 @@ func (w *Workflow[In, Out]) Name() string { return w.typ.Name() }
 
 // Start starts a run, and returns once that is committed. If a run with this ID exists, Start begins
 // no other, so it is safe to repeat. It then fails with ErrConflict unless the input is the same. It fails with
-// ErrEnded if the run was canceled while it was Pending.
+// ErrEnded if the run was canceled while it was Pending, or if it was erased.
 func (w *Workflow[In, Out]) Start(ctx context.Context, a actor.Asker, id string, input In) error {
 	_, err := w.Starter.Ask(ctx, a, id, input)
 	return err

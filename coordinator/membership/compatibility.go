@@ -189,6 +189,8 @@ func whyKindDiffers(mine, theirs []Field, where string) string {
 		switch f.Of {
 		case OfState:
 			remedy = "raise Options.SchemaVersion, and let Options.Migrate first read the field with PreviousState.Read"
+		case OfSource:
+			remedy = "give the topic another name"
 		case OfCodec:
 			remedy = "restore Options.Codec, or give the type another name"
 		}

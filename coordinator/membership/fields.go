@@ -22,7 +22,9 @@ const (
 	OfMessage = "the message of " // followed by the name of the method
 	OfAnswer  = "the answer of "  // likewise
 	OfEntries = "the entries of " // followed by the name of a log
+	OfSource  = "the source"      // of a topic; its Kind is the actor type of a change feed, or KindNoSource
 
+	KindNoSource  = "no type"
 	KindStruct    = "struct"
 	KindList      = "list"
 	KindMap       = "map by " // followed by the kind of its keys
@@ -89,6 +91,16 @@ func (all Fields) MarshalBinary() ([]byte, error) { return all.MarshalText() }
 
 // UnmarshalBinary is UnmarshalText, for MessagePack.
 func (all *Fields) UnmarshalBinary(b []byte) error { return all.UnmarshalText(b) }
+
+// SourceOf returns the Kind of a type's field OfSource, also if no member has the type any more. It returns "" if
+// no program has registered one: the type is not a topic, or was removed before members registered that field.
+func (p *Placement) SourceOf(typ string) string {
+	fields := p.storedFields(typ)
+	if i, found := slices.BinarySearchFunc(fields, Field{Of: OfSource}, CompareFields); found {
+		return fields[i].Kind
+	}
+	return ""
+}
 
 // HasLaterStateFields reports whether a program that came to the cluster after that of a member has more fields
 // in the state of a type. If an earlier program has more, they are being removed.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
 	"chainmail/engine/protocol"
@@ -15,6 +16,8 @@ import (
 type Erasure struct {
 	Pending  bool   `json:"pending"`             // false if it is complete, or if the key was never erased
 	WaitsFor string `json:"waits_for,omitempty"` // for people
+	// NeedsOperator reports that it stays pending until an operator does what WaitsFor says.
+	NeedsOperator bool `json:"needs_operator,omitempty"`
 }
 
 // checkErasureVersion refuses a request that the owner's binary may not know.
@@ -41,5 +44,8 @@ func (h *actorHandlers) getErasure(ctx context.Context, r *http.Request, _ NoBod
 		return Erasure{}, err
 	}
 	waitsFor, err := member.Of(h.node).Host.ErasureWaitsFor(ctx, key)
+	if errors.Is(err, host.ErrNeedsOperator) {
+		return Erasure{Pending: true, WaitsFor: waitsFor, NeedsOperator: true}, nil
+	}
 	return Erasure{Pending: waitsFor != "", WaitsFor: waitsFor}, err
 }

@@ -173,6 +173,9 @@ func (m Member) WritePrepared(ctx context.Context, b Batch, s calls.Sender, call
 	if b.Options.DryRun {
 		call = calls.Call{} // a request ID would be written to each key's dedup table
 	}
+	if err := m.redactErased(ctx, b.Keys); err != nil {
+		return Restored{}, err
+	}
 	answers := make([]kinds.RestoreAnswer, len(b.Keys))
 	err := batch.Write(ctx, m.queued, len(b.Keys), func(ctx context.Context, i int) (err error) {
 		c := call

@@ -123,3 +123,7 @@ const ListedSegments = 5
 // SharedSweeps is the cluster version from which the redactions of a log wait for one sweep. An older member would
 // apply only the first of them, and would start no sweep for those that wait.
 const SharedSweeps = 5
+
+// ErasureMarks is the cluster version from which an erasure leaves a mark, and sleeps while it waits. An older
+// member would take the mark for an outcome, and would never resume that erasure.
+const ErasureMarks = 5

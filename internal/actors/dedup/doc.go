@@ -47,7 +47,8 @@
 //
 // # Erasures
 //
-// An erasure removes the results from outcomes and records, and keeps the rest; see [EraseOutcomes].
+// An erasure removes the results from outcomes and records, and keeps the rest; see [EraseOutcomes]. Its
+// [Mark] stays on the key, and tells a restore which saved data is older.
 //
 // # Older records
 //

@@ -31,9 +31,10 @@ func (o Outcome) erased() Outcome {
 	return AppendResult(head, o.stamp(), new(protocol.Executed))
 }
 
-// pendingCutoff returns the cutoff of the erasure that a key has not completed, or 0.
+// pendingCutoff returns the cutoff of a key's last erasure. A restore may need it for as long as the key has its
+// mark. Afterwards, it is 0.
 func pendingCutoff(state protocol.Pages) uint64 {
-	return uint64(due.WallIn(dataOf(state, protocol.ErasurePage)))
+	return max(uint64(due.WallIn(dataOf(state, protocol.ErasurePage))), MarkOf(state).Last())
 }
 
 // EraseOutcomes returns the changes that erase the outcomes which an actor holds itself, and the cutoff for
@@ -79,8 +80,8 @@ func ErasedInFlight(e *protocol.Execute, now due.Wall) (all []Moving) {
 }
 
 // PrecedesErasure reports whether a record has a result from before a cutoff. That holds only if the erasure
-// was still pending after the record was read, because later branches count from 0 again. It also returns the body
-// for EraseRecord.
+// was still pending after the record was read, because later branches may count from 0 again. It also returns the
+// body for EraseRecord.
 func PrecedesErasure(record map[string][]byte, cutoff uint64) (body []byte, precedes bool) {
 	o, removals := Outcome(record[recordPage]), binenc.NewReader(record[removalsPage])
 	if len(o) < lifetimeBytes || o.isErased() || removals.Number() >= cutoff {
@@ -96,6 +97,17 @@ func EraseRecord(state protocol.Pages, body []byte) []protocol.Change {
 		return nil
 	}
 	return []protocol.Change{{Name: recordPage, Data: o.erased()}}
+}
+
+// EraseSavedRecord erases the outcome in the saved pages of a record unless it follows the last erasure
+// of its actor, which has the mark m.
+func EraseSavedRecord(record map[string][]byte, m Mark) {
+	// Later records count on from the cutoff. A count far above it comes from the erasure of another cluster.
+	const maxRemovals = 1 << 32
+	o, removals := Outcome(record[recordPage]), binenc.NewReader(record[removalsPage])
+	if len(m) > 0 && len(o) > 0 && removals.Number()-m.Last() >= maxRemovals {
+		record[recordPage] = o.erased()
+	}
 }
 
 // EraseAnswers appends to the changes of a write those that remove all answers and errors from the key's dedup

@@ -120,7 +120,7 @@ func nextBatch(e *protocol.Execute, b branch, isRemoved map[string]bool, now due
 
 // outcomePages returns the pages of an actor that hold an Outcome.
 func outcomePages(state protocol.Pages) []*protocol.Page {
-	isOther := func(p *protocol.Page) bool { return isBranchPage(p.Name) || p.Name == protocol.KeptTokenPage }
+	isOther := func(p *protocol.Page) bool { return isBranchPage(p.Name) || protocol.IsKeptPage(p.Name) }
 	return slices.DeleteFunc(slices.Collect(state.Under(protocol.OutcomePrefix, "")), isOther)
 }
 

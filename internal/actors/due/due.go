@@ -55,7 +55,8 @@ const (
 )
 
 // timedPrefixes has all pages with work that becomes due. The data of each begins with that time.
-var timedPrefixes = [...]string{protocol.ExpiryPage, ReminderPrefix, DelayedPrefix, protocol.OutcomePrefix}
+var timedPrefixes = [...]string{protocol.ExpiryPage, ReminderPrefix, DelayedPrefix, protocol.OutcomePrefix,
+	protocol.WaitingErasurePage}
 
 func isTimed(page string) bool {
 	return protocol.IsInternal(page) &&

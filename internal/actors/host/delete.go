@@ -53,7 +53,7 @@ func (d *Type) checkDelete(pages protocol.Pages) error {
 func (h *Host) runRemoval(d *Type, e *protocol.Execute) *protocol.Executed {
 	run := runDelete
 	if e.Method == protocol.EraseMethod {
-		run = runErase
+		run = h.runErase
 	}
 	return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return run(d, e) }))
 }

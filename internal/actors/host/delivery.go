@@ -75,11 +75,14 @@ func (h *Host) Undecodable(key protocol.Key) {
 // next due time and its change feed messages. It also notifies the receivers of new durable
 // messages.
 func (h *Host) finishWrite(e *protocol.Execute, x *protocol.Executed) *protocol.Executed {
-	if x.Reason == erased {
-		h.addErasure(e, x)
-	}
 	if e.Size.Outcomes > 0 && protocol.MethodOf(e.Method).IsWakeUp {
 		x.Changes = append(x.Changes, dedup.ExpireOutcomes(e.State, h.Now())...)
+		h.renewMark(e, x)
+	}
+	if x.Reason == erased {
+		h.addErasure(e, x)
+	} else if protocol.IsInternal(e.Method) {
+		h.maintainErasure(e, x)
 	}
 	h.keepToken(e, x)
 	due.Update(e, x)

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
-	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
 	"chainmail/internal/binenc"
@@ -21,16 +21,24 @@ import (
 //
 //  1. Erase the outcomes in records; see package dedup.
 //  2. Wait for the durable messages that drop segments, release unique values and tell change feeds.
-//  3. Wait until the feeds have rewritten their segments.
+//  3. Wait until no feed is missed, and all have rewritten their segments; see erasedfeeds.go.
 //  4. Remove the page.
 //
 // Each step may be repeated, also by an earlier owner at the same time. So any error just ends the attempt.
+//
+// An erasure that takes long moves to protocol.WaitingErasurePage. Its key is then woken for an attempt whenever
+// its age has doubled. A request for its status starts one too, so nobody who waits is kept waiting.
 
 const (
 	// maxErasures is the number of attempts that a member makes at the same time. Each asks all members for records.
 	maxErasures = 16
 	// maxErasedRecords is the number of records that one attempt writes at the same time.
 	maxErasedRecords = 32
+	// An erasure begins to sleep at the age of minErasureSleep, which most never reach.
+	minErasureSleep = 10 * time.Second
+	maxErasureSleep = time.Hour
+	// erasureStatusTimeout is how long a request for the status waits for feeds. Their silence is a status too.
+	erasureStatusTimeout = 2 * time.Second
 )
 
 // erasure is the content of protocol.ErasurePage. The zero value stands for none.
@@ -38,6 +46,7 @@ type erasure struct {
 	cutoff     uint64         // see dedup.EraseOutcomes; it also identifies the erasure
 	hasRecords bool           // step 1 is not done
 	partitions []protocol.Key // of the feeds that were told
+	wakeAt     due.Wall       // not 0 in protocol.WaitingErasurePage, which has it before the rest
 }
 
 func (x erasure) encode() []byte {
@@ -48,8 +57,40 @@ func (x erasure) encode() []byte {
 	return b
 }
 
-func (x erasure) change() protocol.Change {
-	return protocol.Change{Name: protocol.ErasurePage, Data: x.encode()}
+// changes returns the changes that store x in place of the erasure in state.
+func (x erasure) changes(state protocol.Pages) (changes []protocol.Change) {
+	for _, page := range [...]string{protocol.ErasurePage, protocol.WaitingErasurePage} {
+		if _, exists := state.Data(page); exists {
+			changes = append(changes, protocol.Change{Name: page, Delete: true})
+		}
+	}
+	switch {
+	case x.wakeAt != 0:
+		return append(changes, protocol.Change{Name: protocol.WaitingErasurePage, Data: append(x.wakeAt.Append(nil), x.encode()...)})
+	case x.cutoff != 0:
+		return append(changes, protocol.Change{Name: protocol.ErasurePage, Data: x.encode()})
+	}
+	return changes
+}
+
+// erasureOf returns the erasure that a key has not completed.
+func erasureOf(state protocol.Pages) (erasure, error) {
+	if page, isWaiting := state.Data(protocol.WaitingErasurePage); isWaiting && len(page) > 8 {
+		x, err := parseErasure(page[8:])
+		x.wakeAt = due.WallIn(page)
+		return x, err
+	}
+	page, _ := state.Data(protocol.ErasurePage)
+	return parseErasure(page)
+}
+
+// newErasure returns the pending erasure of a saved key from its first step on, if the live key does not know of it.
+// The records and the feeds that were restored before the key may still have its data.
+func newErasure(live, saved protocol.Pages) (_ erasure, isNew bool) {
+	own, _ := erasureOf(live)
+	x, _ := erasureOf(saved)
+	isKnown := own.cutoff != 0 || dedup.MarkOf(live).Last() == x.cutoff
+	return erasure{cutoff: x.cutoff, hasRecords: true}, x.cutoff != 0 && !isKnown
 }
 
 func parseErasure(data []byte) (x erasure, _ error) {
@@ -83,38 +124,99 @@ type erasureReport struct {
 
 // runErasure runs protocol.ErasureMethod.
 func (h *Host) runErasure(e *protocol.Execute) *protocol.Executed {
-	page, _ := e.State.Data(protocol.ErasurePage)
-	pending, err := parseErasure(page)
+	pending, err := erasureOf(e.State)
 	if err != nil {
 		return failed(e, err)
 	}
 	x, request := e.Outcome(), binenc.NewReader(e.Body)
 	switch cutoff, step := request.Number(), request.Number(); {
-	case len(page) == 0:
+	case pending.cutoff == 0:
 	case len(e.Body) == 0:
-		x.Body = binenc.Append(binenc.Append(nil, page), awaitedReceiver(e.State))
+		x.Body = binenc.Append(binenc.Append(nil, pending.encode()), h.awaitedReceiver(e, pending))
 		if pending.hasRecords {
 			x.Body = dedup.AppendMoving(x.Body, dedup.ErasedInFlight(e, h.Now())...)
 		}
 	case cutoff != pending.cutoff: // the key was erased again, which begins with the first step
 	case step == recordsStep:
 		pending.hasRecords = false
-		x.Changes = []protocol.Change{pending.change()}
+		x.Changes = pending.changes(e.State)
 	case step == lastStep:
-		x.Changes = []protocol.Change{{Name: protocol.ErasurePage, Delete: true}}
+		x.Changes = erasure{}.changes(e.State)
 	}
-	return x
+	return h.finishWrite(e, x)
+}
+
+// isOfErasure reports whether step 2 waits for a message.
+func isOfErasure(m *messages.Message) bool {
+	return m.Method == EraseEventsMethod || m.Method == releaseMethod || logs.IsDrop(m.Method)
 }
 
 // awaitedReceiver returns the type of a key that still lacks a message of step 2, or "". A dead letter counts too.
-func awaitedReceiver(state protocol.Pages) string {
-	for p := range state.Under(protocol.MessagePrefix, "") {
+// So does a change for a feed that was not told, which step 3 must find there.
+func (h *Host) awaitedReceiver(e *protocol.Execute, x erasure) string {
+	for p := range e.State.Under(protocol.MessagePrefix, "") {
 		m, _, _ := messages.Parse(p.Name, p.Data)
-		if m.Method == EraseEventsMethod || m.Method == releaseMethod || logs.IsDrop(m.Method) {
+		if isOfErasure(&m) || h.placement().SourceOf(m.To.Type) == e.Key.Type && !x.hasTold(m.To.Type) {
 			return m.To.Type
 		}
 	}
 	return ""
+}
+
+// maintainErasure adds to a write what the pending erasure of its key needs: the time of the next attempt, and
+// the messages that an operator has just discarded, or for which an earlier owner lacked the feed.
+func (h *Host) maintainErasure(e *protocol.Execute, x *protocol.Executed) {
+	pending, err := erasureOf(e.State)
+	if err != nil || pending.cutoff == 0 || e.IsReadOnly { // an attempt reports err
+		return
+	}
+	stored, now, isWaiting := pending, h.Now(), pending.wakeAt != 0
+	var again []messages.Message
+	switch {
+	case e.Method == protocol.ControlMethod:
+		again = pending.takeDiscarded(e.State, x.Changes)
+	case e.Method == protocol.ErasureMethod && len(e.Body) == 0 && isWaiting:
+		h.startErasure(e.Key)
+	case e.Method == protocol.DueMethod && isWaiting && pending.wakeAt <= now:
+		h.startErasure(e.Key)
+		pending.sleep(now)
+	case e.Method == protocol.ResumeMethod && !isWaiting:
+		// With its mark, the erasure is one of a cluster version that knows the page for waiting.
+		if pending.age(now) >= minErasureSleep && dedup.MarkOf(e.State).Last() == pending.cutoff {
+			pending.sleep(now)
+		}
+	default:
+		return
+	}
+	again = append(again, pending.tell(h.feeds[e.Key.Type], e.Key)...)
+	if len(again) > 0 && pending.wakeAt != 0 { // the end may be near
+		pending.wakeAt = now.Add(minErasureSleep)
+	}
+	if len(again) > 0 || pending.wakeAt != stored.wakeAt || len(pending.partitions) != len(stored.partitions) {
+		x.Changes = messages.AppendSent(e, h.env(nil), append(x.Changes, pending.changes(e.State)...), again)
+	}
+}
+
+func (x erasure) age(now due.Wall) time.Duration { return now.Time().Sub(due.Wall(x.cutoff).Time()) }
+
+func (x *erasure) sleep(now due.Wall) {
+	x.wakeAt = now.Add(min(max(x.age(now), minErasureSleep), maxErasureSleep))
+}
+
+// takeDiscarded returns the messages of step 2 that some changes remove. For those to feeds, it only forgets that
+// they were told, because the feed may be gone.
+func (x *erasure) takeDiscarded(state protocol.Pages, changes []protocol.Change) (again []messages.Message) {
+	for _, ch := range changes {
+		data, _ := state.Data(ch.Name)
+		switch m, _, _ := messages.Parse(ch.Name, data); {
+		case !ch.Delete || !isOfErasure(&m):
+		case m.Method == EraseEventsMethod:
+			x.partitions = slices.DeleteFunc(slices.Clone(x.partitions), func(k protocol.Key) bool { return k == m.To })
+		default:
+			again = append(again, messages.Message{To: m.To, Method: m.Method, Body: m.Body, ReplyTo: m.ReplyTo})
+		}
+	}
+	return again
 }
 
 // readErasure asks a key for its committed erasure.
@@ -133,31 +235,43 @@ func (h *Host) readErasure(ctx context.Context, key protocol.Key) (report erasur
 }
 
 // ErasureWaitsFor returns what the last erasure of a key has yet to reach. It returns "" if that erasure is
-// complete, or if there was none.
+// complete, or if there was none. The text comes with ErrNeedsOperator if it names what an operator must do.
 func (h *Host) ErasureWaitsFor(ctx context.Context, key protocol.Key) (string, error) {
-	delivery := h.placement().Delivery.View()
-	switch r, err := h.readErasure(ctx, key); {
+	p := h.placement()
+	delivery := p.Delivery.View()
+	r, err := h.readErasure(ctx, key)
+	switch {
 	case err != nil || r.cutoff == 0:
 		return "", err
 	case delivery.IsPaused(key.Type, key.Name):
 		return "the end of a restore, or: cluster messages resume", nil
 	case r.hasRecords:
 		return "the outcomes of its idempotency keys", nil
+	case p.IsAbandoned(r.receiver):
+		return fmt.Sprintf("its messages to %s, which no member has any more; start a member with that type, or discard them",
+			r.receiver), ErrNeedsOperator
 	case r.receiver != "":
 		return "its messages to " + r.receiver, nil
 	}
-	return "the segments of its change feeds", nil
+	ctx, cancel := context.WithTimeout(ctx, erasureStatusTimeout)
+	defer cancel()
+	waitsFor, err := h.awaitedFeed(ctx, key, r.erasure)
+	if err != ErrNeedsOperator {
+		err = nil
+	}
+	return waitsFor, err
 }
 
-// resumeErasure starts an attempt to complete the erasure of e's key, if it has one and none is under way.
+// resumeErasure starts an attempt to complete the erasure of e's key, if it has one that does not sleep.
 func (h *Host) resumeErasure(e *protocol.Execute) {
-	if e.Method != protocol.ResumeMethod { // each fetch of a busy key would start another attempt
-		return
+	// Each fetch of a busy key would start another attempt.
+	if e.Method == protocol.ResumeMethod && e.State.HasPrefix(protocol.ErasurePage) {
+		h.startErasure(e.Key)
 	}
-	if _, isPending := e.State.Data(protocol.ErasurePage); !isPending {
-		return
-	}
-	key := e.Key
+}
+
+// startErasure starts an attempt, unless one is under way.
+func (h *Host) startErasure(key protocol.Key) {
 	if _, isUnderWay := h.erasing.LoadOrStore(key, true); isUnderWay {
 		return
 	}
@@ -169,7 +283,7 @@ func (h *Host) resumeErasure(e *protocol.Execute) {
 		defer h.erasures.Release(1)
 		if err := h.completeErasure(key); err != nil && h.ctx.Err() == nil && h.mayLog(key.Type+" erasure") {
 			// The text of the error names the key.
-			h.log.Warn("erasure is delayed; see: cluster status", "key", key.Hashed(), "error", rpc.ClassOf(err))
+			h.log.Warn("erasure is delayed; see: cluster actors erase --status", "key", key.Hashed(), "error", rpc.ClassOf(err))
 		}
 	})
 }
@@ -195,10 +309,8 @@ func (h *Host) completeErasure(key protocol.Key) error {
 	if r.receiver != "" {
 		return nil
 	}
-	for _, partition := range r.partitions {
-		if isErasing, err := h.isErasingEvents(partition, key); isErasing || err != nil {
-			return err
-		}
+	if waitsFor, err := h.awaitedFeed(h.ctx, key, r.erasure); waitsFor != "" {
+		return err
 	}
 	return finish(lastStep)
 }
@@ -252,16 +364,4 @@ func (h *Host) askAll(requests []protocol.Request) error {
 		}
 	}
 	return nil
-}
-
-// isErasingEvents reports whether the partition of a feed, which has been told of an erasure, is still at it.
-func (h *Host) isErasingEvents(partition, key protocol.Key) (bool, error) {
-	if !h.cfg.Caller.Known(partition.Type) { // no program has the feed any more, so none would answer
-		return false, nil
-	}
-	answer, err := h.ask(h.ctx, partition, IsErasingMethod, []byte(key.Name))
-	if err != nil {
-		return false, fmt.Errorf("ask feed %s: %w", partition.Type, err)
-	}
-	return kinds.ParseBool(answer.Body)
 }

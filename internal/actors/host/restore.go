@@ -62,6 +62,9 @@ func (h *Host) holdWork(d *Type, e *protocol.Execute, r *kinds.Restore) {
 		saved[p.Name] = p.Data
 	}
 	r.Held.DeadLetters = messages.Hold(e, saved, r.Now, nextTime)
+	if x, isNew := newErasure(e.State, r.Saved); isNew {
+		saved[protocol.ErasurePage] = x.encode()
+	}
 	r.Saved = protocol.PagesFrom(saved)
 	switch {
 	case r.IsSame(): // the run has taken no step since

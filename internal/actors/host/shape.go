@@ -31,6 +31,12 @@ type shape struct {
 func (d *Type) storedFields() []membership.Field {
 	name := map[codec.Codec]string{codec.CBOR: "CBOR", codec.JSON: "JSON", nil: "custom"}[codec.Base(d.Codec)]
 	all := append(d.stateFields(), membership.Field{Of: membership.OfCodec, Kind: name})
+	switch { // an erasure must find the feeds that its owner lacks
+	case d.Feed != nil:
+		all = append(all, membership.Field{Of: membership.OfSource, Kind: d.Feed.Source})
+	case d.Topic != nil:
+		all = append(all, membership.Field{Of: membership.OfSource, Kind: membership.KindNoSource})
+	}
 	for _, f := range d.plan {
 		if f.isLog { // Migrate does not convert its entries
 			all = append(all, d.fieldsOf(membership.OfEntries+f.name, f.elem)...)

@@ -30,6 +30,9 @@ func (h *Host) addChangeMessages(e *protocol.Execute, x *protocol.Executed) {
 	all = append(all, h.releases(e, x.Changes)...)
 	if feeds := h.feeds[e.Key.Type]; len(feeds) > 0 {
 		if pages, hasChanged := kinds.WatchedAfter(e, x); hasChanged {
+			if mark, exists := e.State.Data(protocol.ErasedPage); exists && len(pages) > 0 {
+				pages[protocol.ErasedPage] = mark // a restore of the feed can then tell that the event is newer
+			}
 			for _, feed := range feeds {
 				all = append(all, feed.Message(e.Key.Name, e.Next.String(), pages))
 			}

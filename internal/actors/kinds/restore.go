@@ -159,7 +159,7 @@ func (r *Restore) Run() *protocol.Executed {
 	result, changes := r.plan()
 	x.Body = r.answer(result).encode()
 	if !r.DryRun {
-		x.Changes = append(changes, restoreToken(e, r.Saved, changes, r.Now)...)
+		x.Changes = append(r.keepMark(changes), restoreToken(e, r.Saved, changes, r.Now)...)
 		due.Update(e, x)
 	}
 	isWritten := result == Written || result == Expired && len(changes) > 0
@@ -200,6 +200,11 @@ func (r *Restore) plan() (Restored, []protocol.Change) {
 	hasState := live.HasState()
 	existed := saved.HasState() || hasMessages(saved)
 	switch isSame := r.IsSame(); {
+	case dedup.MarkOf(live).Forbids(dedup.MarkOf(saved)):
+		if !existed {
+			return Same, nil
+		}
+		return Erased, nil
 	case protocol.IsRecordType(r.e.Key.Type) && hasState:
 		// The actor may keep its state, and then needs what the record has now.
 		if !r.Overwrite || !dedup.MustReplaceRecord(r.e.Key, live, saved, r.Now) {
@@ -226,6 +231,13 @@ func (r *Restore) plan() (Restored, []protocol.Change) {
 		return Kept, nil
 	}
 	return Written, r.replace()
+}
+
+// keepMark returns the changes of a restore such that the key has the later one of its two marks, whatever becomes
+// of its outcomes.
+func (r *Restore) keepMark(changes []protocol.Change) []protocol.Change {
+	isOfMark := func(ch protocol.Change) bool { return ch.Name == protocol.ErasedPage }
+	return append(slices.DeleteFunc(slices.Clone(changes), isOfMark), dedup.MarkOf(r.Live).Merge(dedup.MarkOf(r.Saved))...)
 }
 
 // planExpired returns the changes for a saved key whose TTL has passed. They never remove a live state.

@@ -18,7 +18,7 @@ const heldError = "it was restored from a snapshot, and may have taken effect si
 func IsUpkeep(page string, data []byte) bool {
 	m, status, err := Parse(page, data)
 	if status == "" {
-		return strings.HasPrefix(page, protocol.PendingPrefix)
+		return strings.HasPrefix(page, protocol.PendingPrefix) || page == protocol.WaitingErasurePage
 	}
 	isStore := protocol.IsSegmentType(m.To.Type) || m.Method == protocol.TopicStoreMethod || m.Method == protocol.TopicStoredMethod
 	// Runs and subscriptions tag their internal messages, which make them go on.
@@ -38,7 +38,6 @@ func Hold(e *protocol.Execute, saved map[string][]byte, now due.Wall, next Sched
 		m, status, err := ParseListed(e.Key, page, data)
 		isInternal := protocol.IsInternal(m.Method)
 		switch name, isReminder := strings.CutPrefix(page, due.ReminderPrefix); {
-		case page == protocol.ErasurePage && !isLive: // the saved records may still have their results
 		case IsUpkeep(page, data):
 			delete(saved, page)
 		case status == "" || status == Dead || isPending || err != nil: // what cannot be decoded cannot run
