@@ -131,7 +131,7 @@ func (m Member) Prepare(ctx context.Context, b Batch) error {
 	}
 	if check(m.self.Coordinator.Placement()) != nil {
 		if err := m.catchUp(ctx); err != nil {
-			return fmt.Errorf("member %s %w: %v", m.self.ID, ErrLagging, err)
+			return fmt.Errorf("member %s %w: %w", m.self.ID, ErrLagging, err)
 		}
 	}
 	if err := check(m.self.Coordinator.Placement()); err != nil {
