@@ -218,7 +218,7 @@ func TestAdminRestoresAScheduledBackupAsOfATime(t *testing.T) {
 	})
 }
 
-func TestAdminFlagsFlawedSnapshots(t *testing.T) {
+func TestAdminReportsARunningRestore(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		h, ctx, path := newHotel(t, chainmailtest.Options{}), t.Context(), filepath.Join(t.TempDir(), "file")
 		if err := member.Of(h.Node(0)).BeginRestore(ctx, membership.RunningRestore{ID: "1", Types: []string{"counter"}}); err != nil {
@@ -231,6 +231,26 @@ func TestAdminFlagsFlawedSnapshots(t *testing.T) {
 		problems, err := h.admin.Problems(ctx)
 		if err != nil || len(problems) == 0 || problems[0].Level != admin.LevelBad || !strings.Contains(problems[0].Text, "a restore has paused") {
 			t.Errorf("got the problems %v, %v, want the pause", problems, err)
+		}
+	})
+}
+
+func TestAdminRescuesTheKeysWithoutALeader(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		h := newHotel(t, chainmailtest.Options{Replicas: 5, Config: func(_ int, c *chainmail.Config) { c.Membership.MaxVoters = 3 }})
+		h.Add(2)
+		h.add("a", 1)
+		h.Kill(1, 2) // each key keeps a majority, but Raft does not
+		path := filepath.Join(t.TempDir(), "file")
+		saved, err := h.admin.Save(t.Context(), path, admin.SaveOptions{})
+		wantError(t, "save", err, chainmail.ErrFlawed, chainmail.ErrNoLeader)
+		if _, err := os.Stat(path); saved.Path != path+".uncoordinated" || saved.Keys != 1 || err == nil {
+			t.Errorf("got %+v, and %v for the name that was asked for, want one key in another file", saved, err)
+		}
+		other := newHotel(t, chainmailtest.Options{Members: 1})
+		_, err = other.admin.Restore(t.Context(), saved.Path, admin.RestoreOptions{})
+		if got := other.add("a", 0); !errors.Is(err, chainmail.ErrFlawed) || got != 1 {
+			t.Errorf("restore: got %d, %v, want 1 and ErrFlawed", got, err)
 		}
 	})
 }

@@ -83,7 +83,7 @@ func stamped(a rpc.Result) (any, error) { return Value{Stamp: a.Stamp}, nil }
 
 func sum(a rpc.Result) (any, error) {
 	n, err := kinds.ParseInt(a.Body)
-	return Sum{n}, err
+	return Sum{Sum: n}, err
 }
 
 func put(r *http.Request) ([]byte, error) {

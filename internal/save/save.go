@@ -165,6 +165,7 @@ func (j *job) save(ctx context.Context) (Result, error) {
 		r.Flaw = errorf(ErrRestoring, "%s was saved during a restore, and may have half of it", r.File)
 	}
 	r.Head = j.saver.Head
+	r.Restoring = index.End.Restoring
 	return r, nil
 }
 
