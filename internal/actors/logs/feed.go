@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 )
 
 // Erasures are the redactions of a change feed: the offset before which the events of a key lose their states, by the
@@ -32,8 +33,8 @@ type change struct {
 
 func omitStates(b *Batch, isErased func(offset uint64, c *change) bool) (hasChanged bool, _ error) {
 	var changes []change
-	if err := decode(b.Records, &changes); err != nil {
-		return false, fmt.Errorf("decode offset %d: %v", b.Offset, err)
+	if err := codec.CBOR.Unmarshal(b.Records, &changes); err != nil {
+		return false, fmt.Errorf("decode offset %d: %w", b.Offset, err)
 	}
 	for i := range changes {
 		if c := &changes[i]; c.Value.Stamp != "" && len(c.Value.State) > 0 && isErased(b.Offset+uint64(i), c) {

@@ -531,7 +531,7 @@ func TestRestore(t *testing.T) {
 		s.do("a", deleting)
 		s.do("a", appending(100, 1, 40_000))
 		s.do("a", deleting)
-		s.restore(late[:1], true)
+		s.restore(late[:1], false)
 		var wg sync.WaitGroup
 		wg.Go(func() { s.wantPosts("a", 0, 8) })
 		time.Sleep(time.Second)
