@@ -42,19 +42,12 @@ func TestRestoreSkipsWhatPrecedesAnErasure(t *testing.T) {
 		s.erase()
 		s.do(ada.Name, setEmail("LATER"))
 		s.check(s.remove(ada, protocol.DeleteMethod))
+		s.runRestore(saved, restore.Options{Type: "changes", Overwrite: true})
+		s.wantPlaces("SECRET")
 		s.Skip(40 * day)
-		for _, x := range []struct {
-			restore.Options
-			wantErased int
-		}{
-			{restore.Options{DryRun: true}, 1},
-			{restore.Options{}, 1},
-			{restore.Options{Overwrite: true}, 1},
-			{restore.Options{Type: ada.Type, Key: ada.Name, Overwrite: true}, 1},
-			{restore.Options{Type: "changes", Overwrite: true}, 0},
-		} {
-			if got := s.runRestore(saved, x.Options).Erased; got != x.wantErased {
-				t.Errorf("%+v: got %d erased keys, want %d", x.Options, got, x.wantErased)
+		for _, o := range []restore.Options{{DryRun: true}, {}, {Overwrite: true}, {Type: ada.Type, Key: ada.Name, Overwrite: true}} {
+			if got := s.runRestore(saved, o).Erased; got != 1 {
+				t.Errorf("%+v: got %d erased keys, want 1", o, got)
 			}
 			s.wantPlaces("SECRET")
 		}

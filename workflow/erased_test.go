@@ -2,6 +2,7 @@ package workflow_test
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -33,7 +34,7 @@ func TestErasedRunDoesNotStartAgain(t *testing.T) {
 		_, ofChild := result(t, c, parent, "p")
 		for _, err := range []error{ofChild, pay.Start(t.Context(), c, "17", ""), approved.Send(t.Context(), c, pay, "17", "")} {
 			wantError(t, err, workflow.ErrEnded)
-			want(t, "the error names the erasure", strings.Contains(err.Error(), "was erased"), true)
+			want(t, "the error names the erasure", strings.Contains(fmt.Sprint(err), "was erased"), true)
 		}
 		must(order.Ask(t.Context(), c, "s", "17"))
 		c.Skip(0)
