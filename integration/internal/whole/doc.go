@@ -50,6 +50,9 @@
 //	messages.go      durable messages, and values with a TTL
 //	idempotency.go   repeated calls, across programs, deletes, erasures, expiry and records
 //	restores.go      repeated calls, across restores of a key, a type and everything
+//	payouts.go       messages, runs and TTLs in old snapshots, whose restores must repeat no work
+//	positions.go     readers of a topic and a log, which keep their positions through restores and losses
+//	newcluster.go    an old snapshot in a new cluster, whose program has removed types, indexes and logs
 //	workflows.go     a workflow in two programs
 //	indexes.go       indexes, a change feed and a watcher of all keys
 //	chats.go         a log that is trimmed, redacted, deleted and restored, and its segments

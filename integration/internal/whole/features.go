@@ -44,7 +44,7 @@ func (w *world) featureTypes(p program) []actor.Registered {
 	return append(indexedPrograms[p.schema].types(), lock.Type, queue.Type, senders, callLogs, accounts,
 		childWorkflow, stepLimit, sagas[p.schema],
 		versionedPrograms[p.schema].typ, w.idempotentProgram(p.schema).typ, p.release.program().typ,
-		w.basketType(p.schema), kiosks, chatPrograms[p.schema].typ)
+		w.basketType(p.schema), kiosks, chatPrograms[p.schema].typ, payers, payees, payoutRuns, news, diaries)
 }
 
 // runFeatures runs the steps, and the workers until all faults have ended. Then it checks the
@@ -80,6 +80,10 @@ func (w *world) runFeatures() bool {
 	load.start(f.sendBaskets)
 	load.start(w.newCashier().run)
 	load.start(f.editChats)
+	load.start(f.newTreasurer().run)
+	load.start(f.newStreamUser(0, topicStream{}).run)
+	load.start(f.newStreamUser(1, logStream{}).run)
+	load.start(f.saveWholeOnce)
 	for i := range uint64(chatFollowers) {
 		load.start(func(ctx context.Context) { f.followChats(ctx, w.newChatReader(1+i)) })
 	}
@@ -107,9 +111,10 @@ func (w *world) runFeatures() bool {
 		x.finish()
 	}
 	f.conditional.finish()
-	f.checkMessages()
+	f.checkMessages(f.node(0))
 	f.checkChat()
 	f.checkIndexed(view, workers)
+	f.checkRestoredFeed(workers)
 	return true
 }
 
@@ -131,12 +136,7 @@ func (f *featureRun) formOtherCluster() bool {
 // startOther starts the member of the other cluster, and reports whether it has become ready.
 func (f *featureRun) startOther() bool {
 	m := f.other
-	node, err := f.net.Start(m.host, func(c *chainmail.Config) {
-		f.configure(0, m, c)
-		c.BootstrapExpect = 1
-		c.RetryJoin = nil
-		c.Workers = 1
-	})
+	node, err := f.net.Start(m.host, func(c *chainmail.Config) { f.configureSole(m, c) })
 	if err != nil {
 		f.found.add("start", "the other cluster does not start: %v", err)
 		return false
@@ -147,6 +147,14 @@ func (f *featureRun) startOther() bool {
 	m.node = node
 	m.incarnation = node.Admin().Incarnation()
 	return f.until("wait for the other cluster", node.WaitReady)
+}
+
+// configureSole configures m as the only member of a cluster of its own.
+func (w *world) configureSole(m *member, c *chainmail.Config) {
+	w.configure(0, m, c)
+	c.BootstrapExpect = 1
+	c.RetryJoin = nil
+	c.Workers = 1
 }
 
 // clientHost is the host on which the client runs.

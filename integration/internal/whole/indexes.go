@@ -16,7 +16,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	internalmember "chainmail/internal/member"
 	"chainmail/internal/raw"
-	"chainmail/internal/test/restoretest"
+	"chainmail/internal/restore"
 	"chainmail/rpc"
 	"chainmail/topic"
 )
@@ -100,8 +100,8 @@ type indexedLog struct {
 	// restoredName is the name that a restore may have brought back, until the key has had another one.
 	// The key may keep it although it is a duplicate.
 	restoredName string
-	written      []int // the numbers of the acknowledged writes since the last restore, which drops unsent events
-	erased       int   // how many of them precede an acknowledged erasure
+	written      []int // the numbers of the acknowledged writes
+	lastErasure  int   // the number of the last acknowledged erasure
 }
 
 // minSwapWait is the shortest time after which a write fails because two keys swap unique values.
@@ -115,24 +115,13 @@ func (w *worker) writeIndexed(n *chainmail.Node) {
 	w.n++
 	switch w.rnd.IntN(8) {
 	case 0:
-		if page, _ := internalmember.Of(n).List(ctx,
-			raw.ListQuery{Type: p.typ.Name(), Prefix: w.key}); len(page.Items) > 0 {
+		q := raw.ListQuery{Type: p.typ.Name(), Prefix: w.key, Backup: true}
+		if page, _ := internalmember.Of(n).List(ctx, q); len(page.Items) > 0 && page.Items[0].Pages["Name"] != nil {
 			log.saved = page.Items[0].Pages
 		}
 		return
 	case 1:
-		if log.saved != nil {
-			log.written = nil
-			log.erased = 0
-			_ = actor.CBOR.Unmarshal(log.saved["Name"], &log.restoredName) // each saved state has one
-			w.f.restored.Store(w.key, true)
-			w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
-				if _, err := restoretest.Key(ctx, n, p.typ.Name(), w.key, log.saved, true); err != nil {
-					return errors.New(err.Error()) // the member may be stopping
-				}
-				return nil
-			})
-		}
+		w.restoreIndexed(n)
 		return
 	}
 	to := indexedState{pick(w.rnd, append(uniqueNames[:3:3], "")...), w.n, pick(w.rnd, 0, 0, 0, time.Second)}
@@ -151,7 +140,7 @@ func (w *worker) writeIndexed(n *chainmail.Node) {
 		log.restoredName = ""
 	}
 	if err == nil && to.erases() {
-		log.erased = len(log.written)
+		log.lastErasure = to.Number
 	}
 	if err != nil || to.Name == "" {
 		return
@@ -172,6 +161,48 @@ func (w *worker) writeIndexed(n *chainmail.Node) {
 	if err == nil && to.TTL == 0 && !slices.Contains(alike, w.key) && !w.f.lostSince(began) {
 		w.f.found.add("index", "%s has the number %d, and the new index finds %v", w.key, to.Number, alike)
 	}
+}
+
+// restoreIndexed overwrites the worker's indexed key with its saved state, which must not undo an erasure.
+func (w *worker) restoreIndexed(n *chainmail.Node) {
+	typ, log := indexedPrograms[1].typ, &w.indexed
+	if log.saved == nil {
+		return
+	}
+	_ = actor.CBOR.Unmarshal(log.saved["Name"], &log.restoredName) // each saved state has one
+	w.f.restored.Store(w.key, true)
+	w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
+		return restoreKey(ctx, n, raw.SavedKey{Type: typ.Name(), Key: w.key, Pages: log.saved}, true)
+	})
+	ctx, done := context.WithTimeout(context.Background(), time.Second)
+	defer done()
+	for e, err := range typ.List(ctx, n, w.key) {
+		if err == nil && e.State.Number < log.lastErasure && !w.f.lostSince(phase{}) {
+			w.f.found.add("erasure", "a restore has brought back write %d of %s, which write %d has erased",
+				e.State.Number, w.key, log.lastErasure)
+		}
+	}
+}
+
+// checkRestoredFeed sets the feed back to the old snapshot. It must not get the states that were erased since.
+func (f *featureRun) checkRestoredFeed(workers []*worker) {
+	feed := indexedPrograms[1].feed
+	if f.oldSnapshot == nil || f.lostSince(phase{}) {
+		return
+	}
+	f.restore(f.oldSnapshot, restore.Options{Type: feed.Name(), Overwrite: true})
+	f.retry("read the restored feed", dueTimeout, func(ctx context.Context) error {
+		for e, err := range feed.ReadBackward(ctx, f.client, nil) {
+			if err != nil {
+				return err
+			}
+			isErased := func(w *worker) bool { return w.key == e.Key && e.Value.State.Number < w.indexed.lastErasure }
+			if !e.Value.Deleted && !e.Value.Omitted && slices.ContainsFunc(workers, isErased) {
+				f.found.add("erasure", "the restored feed has the erased write %d of %s", e.Value.State.Number, e.Key)
+			}
+		}
+		return nil
+	})
 }
 
 func keysOf[S any, V actor.MapKey](hits func(func(actor.Hit[S, V], error) bool)) (keys []string, _ error) {
@@ -299,9 +330,9 @@ func (f *featureRun) compareFeed(ctx context.Context, listed map[string]indexedS
 func (log *indexedLog) compare(numbers []int, omitted int) error {
 	for i, n := range log.written {
 		switch isInFeed := slices.Contains(numbers, n); {
-		case isInFeed && i < log.erased:
+		case isInFeed && n < log.lastErasure:
 			return fmt.Errorf("it still has the erased write %d", n)
-		case !isInFeed && i >= omitted: // an erasure with an unknown outcome may have reached beyond log.erased
+		case !isInFeed && i >= omitted: // an erasure with an unknown outcome may have reached beyond log.lastErasure
 			return fmt.Errorf("it lacks write %d", n)
 		}
 	}

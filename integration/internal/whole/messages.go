@@ -130,26 +130,27 @@ func (w *worker) expire(n *chainmail.Node) {
 	}
 }
 
-// checkMessages waits until all messages are delivered, and checks the balances unless writes were lost.
-func (f *featureRun) checkMessages() {
-	n, ctx := f.node(0), context.Background()
+// checkMessages waits until the cluster of n has delivered all messages, and checks the balances unless writes
+// were lost.
+func (w *world) checkMessages(n *chainmail.Node) {
+	ctx := context.Background()
 	var sum int
 	var err error
 	for end := time.Now().Add(dueTimeout); time.Now().Before(end); time.Sleep(5 * time.Second) {
-		if sum, err = f.sumOfBalances(ctx, n); err == nil {
+		if sum, err = w.sumOfBalances(ctx, n); err == nil {
 			break
 		}
 	}
 	switch {
 	case err != nil:
-		f.found.add("messages", "%v", err)
-	case sum != 0 && !f.lostSince(phase{}):
-		f.found.add("messages", "the senders add up to %d", sum)
+		w.found.add("messages", "%v", err)
+	case sum != 0 && !w.lostSince(phase{}):
+		w.found.add("messages", "the senders add up to %d", sum)
 	}
 }
 
 // sumOfBalances returns the sum of all balances in a snapshot. It fails while a sender has messages.
-func (f *featureRun) sumOfBalances(ctx context.Context, n *chainmail.Node) (sum int, err error) {
+func (w *world) sumOfBalances(ctx context.Context, n *chainmail.Node) (sum int, err error) {
 	q := raw.SnapshotQuery{Types: []string{senders.Name()}, Limit: 100}
 	if _, err = subscribe.Ask(ctx, n, senderKeys[0], false); err == nil {
 		q.Snapshot, err = internalmember.Of(n).BeginSnapshot(ctx)
@@ -171,8 +172,8 @@ func (f *featureRun) sumOfBalances(ctx context.Context, n *chainmail.Node) (sum 
 		}
 		p := state.(*senderState)
 		sum += p.Balance
-		if p.Broken != "" && !f.lostSince(phase{}) {
-			f.found.add("messages", "sender %s: %s", x.Key, p.Broken)
+		if p.Broken != "" && !w.lostSince(phase{}) {
+			w.found.add("messages", "sender %s: %s", x.Key, p.Broken)
 		}
 	}
 	return sum, err

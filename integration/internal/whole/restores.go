@@ -134,7 +134,31 @@ func (c *cashier) restoreSome(ctx context.Context, n *chainmail.Node) error {
 			return err
 		}
 	}
-	c.w.restore(keys, restore.Options{Type: key.Type, Key: pick(c.rnd, "", key.Name, key.Name), Overwrite: c.rnd.IntN(3) > 0})
+	o := restore.Options{Type: key.Type, Key: key.Name, Overwrite: c.rnd.IntN(3) > 0}
+	if c.rnd.IntN(8) == 0 { // rarely, because each pause of a type costs two placements
+		o.Key = ""
+	}
+	c.w.restore(keys, o)
+	return nil
+}
+
+// save returns a snapshot of some types, or of all, from any member that runs.
+func (w *world) save(types ...string) ([]raw.SavedKey, error) {
+	running := w.running()
+	if len(running) == 0 {
+		return nil, errNoMember
+	}
+	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
+	defer done()
+	return takeSnapshot(ctx, running[rand.IntN(len(running))].node, types...)
+}
+
+// restoreKey makes one attempt to restore a key without a log. Each failure counts as an unknown outcome.
+func restoreKey(ctx context.Context, n *chainmail.Node, k raw.SavedKey, overwrite bool) error {
+	o := restore.Options{Type: k.Type, Key: k.Key, Overwrite: overwrite}
+	if _, err := restoretest.Run(ctx, n, []raw.SavedKey{k}, o); err != nil {
+		return errors.New(err.Error()) // the member may be stopping
+	}
 	return nil
 }
 

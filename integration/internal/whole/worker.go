@@ -20,7 +20,6 @@ import (
 	"chainmail/internal/actors/kinds"
 	internalmember "chainmail/internal/member"
 	"chainmail/internal/raw"
-	"chainmail/internal/test/restoretest"
 	"chainmail/rpc"
 )
 
@@ -117,6 +116,15 @@ func (w *worker) call(n *chainmail.Node, what string, f func(ctx context.Context
 		<-ctx.Done()
 	}
 	return err
+}
+
+// ask is call with any member that runs.
+func (w *worker) ask(what string, f func(ctx context.Context, a actor.Asker) error) error {
+	n := w.f.node(w.rnd.Int())
+	if n == nil {
+		return errNoMember
+	}
+	return w.call(n, what, f)
 }
 
 // post calls a method over HTTP. Each failure counts as an unknown outcome.
@@ -285,11 +293,7 @@ func (w *worker) restore(n *chainmail.Node) {
 	}
 	restore := func() error {
 		return w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
-			_, err := restoretest.Key(ctx, n, typ, w.key, saved.pages, overwrite)
-			if errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, rpc.ErrUnknownOutcome) {
-				return errors.New(err.Error()) // the member may be stopping
-			}
-			return err
+			return restoreKey(ctx, n, raw.SavedKey{Type: typ, Key: w.key, Pages: saved.pages}, overwrite)
 		})
 	}
 	if typ != versionedType {

@@ -12,7 +12,6 @@ import (
 	"chainmail/actor"
 	internalmember "chainmail/internal/member"
 	"chainmail/internal/raw"
-	"chainmail/internal/test/restoretest"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )
@@ -187,7 +186,7 @@ func (w *worker) driveSaga(n *chainmail.Node) {
 		}
 		if t.saved != nil {
 			t.isRestored = true
-			restoretest.Key(ctx, n, "saga", t.id, t.saved, true)
+			return restoreKey(ctx, n, raw.SavedKey{Type: "saga", Key: t.id, Pages: t.saved}, true)
 		} else if page, _ := internalmember.Of(n).List(ctx,
 			raw.ListQuery{Type: "saga", Prefix: t.id, Backup: true}); len(page.Items) > 0 {
 			t.saved = page.Items[0].Pages

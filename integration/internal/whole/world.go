@@ -17,6 +17,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/logging"
 	"chainmail/internal/machine"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -42,6 +43,8 @@ type world struct {
 	wg          sync.WaitGroup // events under way
 
 	watches sync.WaitGroup // waits for members to become ready, and supervisors
+
+	oldSnapshot []raw.SavedKey // see saveWholeOnce; read only after the workers have ended
 
 	swaps   map[string]int // see swapOutcomes; only the goroutine that runs the steps uses it
 	stepIDs stepIDs

@@ -47,7 +47,11 @@ func Run(ctx context.Context, node calls.Holder, keys []snapshot.Key, o restore.
 
 // Chain returns a whole snapshot of the cluster of node that contains the keys.
 func Chain(node calls.Holder, keys []snapshot.Key) (*snapshot.Chain, error) {
-	saver, err := snapshot.NewSaver(*member.Of(node).Placement(), snapshot.SaveOptions{ID: "test"})
+	p := member.Of(node).Placement()
+	if p.ClusterID == "" { // the member has just started, and its snapshot would pass for that of another cluster
+		return nil, member.ErrNoCluster
+	}
+	saver, err := snapshot.NewSaver(*p, snapshot.SaveOptions{ID: "test"})
 	if err != nil {
 		return nil, err
 	}
