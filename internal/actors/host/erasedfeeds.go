@@ -37,7 +37,7 @@ func (x *erasure) tell(feeds []*Feed, key protocol.Key) (all []messages.Message)
 }
 
 // awaitedFeed describes a feed that may still have states of a key, whose messages are delivered. It returns ""
-// if there is none, and never together with an error.
+// if there is none. An error always comes with a description.
 func (h *Host) awaitedFeed(ctx context.Context, key protocol.Key, x erasure) (string, error) {
 	p := h.placement()
 	for _, typ := range slices.Sorted(maps.Keys(p.Replicas)) {

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -256,7 +257,7 @@ func (h *Host) ErasureWaitsFor(ctx context.Context, key protocol.Key) (string, e
 	ctx, cancel := context.WithTimeout(ctx, erasureStatusTimeout)
 	defer cancel()
 	waitsFor, err := h.awaitedFeed(ctx, key, r.erasure)
-	if err != ErrNeedsOperator {
+	if !errors.Is(err, ErrNeedsOperator) { // the text says who has not answered
 		err = nil
 	}
 	return waitsFor, err
