@@ -198,7 +198,8 @@ func TestBadEncodingIsNamed(t *testing.T) {
 			{"gzip", packed[:len(packed)-1], http.StatusBadRequest, "gzip body is cut off"},
 			{"gzip", flipped(len(packed) - 8), http.StatusBadRequest, "invalid checksum"},
 			{"gzip", flipped(len(packed) / 2), http.StatusBadRequest, "gzip body is"},
-			{"GZIP", packed, http.StatusUnsupportedMediaType, "GZIP"},
+			{"GZIP", packed, http.StatusOK, "stamp"},
+			{"x-gzip", packed, http.StatusOK, "stamp"},
 			{"deflate", packed, http.StatusUnsupportedMediaType, "deflate"},
 			{"gzip, gzip", compress(packed), http.StatusUnsupportedMediaType, "not supported"},
 		} {

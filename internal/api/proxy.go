@@ -71,9 +71,9 @@ func decompress(body *meteredBody) error {
 // of 1 MiB pass a proxy that allows bodies of 1 MiB.
 func decompressing(handle handleFunc) handleFunc {
 	return func(s *Server, w http.ResponseWriter, r *http.Request) error {
-		switch coding := strings.Join(r.Header.Values(encodingHeader), ", "); coding {
+		switch coding := strings.Join(r.Header.Values(encodingHeader), ", "); strings.ToLower(coding) {
 		case "", "identity":
-		case gzipEncoding:
+		case gzipEncoding, "x-gzip":
 			if err := decompress(r.Body.(*meteredBody)); err != nil {
 				return err
 			}
