@@ -121,7 +121,7 @@ func samplePlacement() *membership.Placement {
 			Retired: []membership.Field{{Of: membership.OfMessage + "pay", Path: "Note", Kind: "string"}}}},
 		Schemas: map[string]int{"account": 1},
 		Delivery: membership.Delivery{Paused: true, Resumed: 4, ImportsUntil: 5, RaisedFrom: 2, RaisedTo: 4, BackupRetention: 6,
-			Adopted:   18,
+			Adopted: 18, Restored: 3,
 			Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}},
 			Restores: []membership.RunningRestore{{ID: "r", Types: []string{"account"}, Key: "ada", Began: 18,
 				Continues: true, IsForeign: true, NewTypes: map[string]int{"cart": 5}}}}}

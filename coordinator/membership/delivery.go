@@ -30,6 +30,8 @@ type Delivery struct {
 	// Adopted is when the last restore of another cluster's snapshot began, as Unix time in milliseconds. That cluster
 	// may have issued offsets in any partition of a topic, also in one that the snapshot lacks.
 	Adopted int64 `json:"adopted,omitempty" since:"5"`
+	// Restored is like Resumed, but leaves out the pauses of operators.
+	Restored uint64 `json:"restored,omitempty" since:"5"`
 }
 
 // RunningSnapshot identifies a snapshot of the keys' states that is being taken for a backup. It
@@ -78,6 +80,7 @@ func (c *DeliveryCommand) isForPause() bool {
 
 func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
 	d := &p.Delivery
+	restores := len(d.Restores)
 	_, isRunning := d.Snapshot(c.BeginSnapshot + c.EndSnapshot)
 	switch {
 	case len(c.BeginSnapshot) > maxRunningID:
@@ -109,6 +112,9 @@ func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
 		d.BackupRetention = *c.BackupRetention
 	default:
 		return Result{Code: CodeUnchanged}
+	}
+	if len(d.Restores) < restores && p.Cluster() >= upgrade.RestoreEnds {
+		d.Restored = d.Resumed
 	}
 	hasNewTypes := len(p.Replicas) != len(p.old.Replicas) // their counts may alter a plan
 	if p.Cluster() >= upgrade.LastingPlans && !hasNewTypes {

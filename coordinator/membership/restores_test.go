@@ -44,3 +44,23 @@ func TestRestorePauseIsRefused(t *testing.T) {
 	want(beginRestore(membership.RunningRestore{ID: "one more"}), membership.CodeInvalid)
 	want(beginRestore(membership.RunningRestore{ID: "again", Types: []string{"a"}, Key: "0"}), membership.CodeOK)
 }
+
+func TestEndOfRestoreIsToldFromEndOfPause(t *testing.T) {
+	p := running(t)
+	p.ClusterVersion = upgrade.RestoreEnds
+	begin := membership.DeliveryCommand{BeginRestore: &membership.RunningRestore{ID: "r"}}
+	for _, x := range []struct {
+		begin, end membership.DeliveryCommand
+		isRestore  bool
+	}{
+		{begin, membership.DeliveryCommand{EndRestore: "r"}, true},
+		{membership.DeliveryCommand{Pause: true}, membership.DeliveryCommand{Resume: true}, false},
+		{begin, membership.DeliveryCommand{Resume: true}, true},
+	} {
+		p, _ = membership.Apply(p, membership.Command{Delivery: &x.begin})
+		p, _ = membership.Apply(p, membership.Command{Delivery: &x.end})
+		if d := p.Delivery; d.Resumed != p.Version || (d.Restored == p.Version) != x.isRestore {
+			t.Errorf("after %+v at version %d: got %+v, want the end of a restore: %v", x.end, p.Version, d, x.isRestore)
+		}
+	}
+}

@@ -206,7 +206,7 @@ func TestBackupsDuringARestoreAreMarkedAndExpireNothing(t *testing.T) {
 	withCluster(t, Policy{Every: time.Minute, Full: 2 * time.Minute, Keep: time.Minute}, func(t *testing.T, c *cluster) {
 		d := &c.placement.Delivery
 		c.inject("ReadChanges", func() error { // a short one
-			c.locked(func() { d.Resumed = c.placement.Version + 1 })
+			c.locked(func() { d.Restored = c.placement.Version + 1 })
 			return nil
 		})
 		time.Sleep(time.Minute)

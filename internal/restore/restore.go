@@ -184,10 +184,10 @@ func (r *restorer) plan() error {
 }
 
 // isWhole reports whether all keys of the saved cluster are restored. Each cluster has the built-in types, so a
-// snapshot that lacks one is a selection.
+// snapshot that lacks one is a selection, even if it is too old to say so.
 func (r *restorer) isWhole() bool {
 	saved := r.summary.SavedTypes
-	return r.Type == "" && slices.Contains(saved, kinds.KV) && slices.Contains(saved, kinds.Counter)
+	return r.Type == "" && !r.summary.IsSelection && slices.Contains(saved, kinds.KV) && slices.Contains(saved, kinds.Counter)
 }
 
 // planTypes finds the saved types that no member has, and those of them that the cluster has never had.

@@ -65,7 +65,7 @@ func NewSaver(p membership.Placement, o SaveOptions) (*Saver, error) {
 		o.Now = time.Now
 	}
 	h := Head{ID: o.ID, Began: o.Now().UTC(), Cluster: p.ClusterID, Version: p.Version,
-		SavedTypes: savedTypes(p, o.Only), ClusterVersion: p.Cluster(), Chainmail: o.Chainmail}
+		SavedTypes: savedTypes(p, o.Only), IsSelection: len(o.Only) > 0, ClusterVersion: p.Cluster(), Chainmail: o.Chainmail}
 	h.Replicas = maps.Clone(p.Replicas)
 	maps.DeleteFunc(h.Replicas, func(typ string, _ int) bool { return !slices.Contains(h.SavedTypes, typ) })
 	for _, m := range p.Base {
@@ -122,8 +122,11 @@ func IsRestoring(p *membership.Placement) bool {
 func (s *Saver) restoredTypes(p *membership.Placement, began uint64) []string {
 	restores := p.Delivery.Restores
 	isOfAll := func(r membership.RunningRestore) bool { return len(r.Types) == 0 }
-	hasPauseEnded := p.Delivery.Resumed > began // the placement does not say whose it was
-	if hasPauseEnded || IsRestoring(p) && (len(restores) == 0 || slices.ContainsFunc(restores, isOfAll)) {
+	lastEnd := p.Delivery.Restored
+	if p.Cluster() < upgrade.RestoreEnds { // any pause may have been that of a restore
+		lastEnd = p.Delivery.Resumed
+	}
+	if lastEnd > began || IsRestoring(p) && (len(restores) == 0 || slices.ContainsFunc(restores, isOfAll)) {
 		return []string{AllTypes}
 	}
 	var types []string

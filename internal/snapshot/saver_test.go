@@ -41,8 +41,10 @@ func TestTrailerTellsOfRestores(t *testing.T) {
 		"a type that is left":  {atEnd: restoring("a"), only: []string{"b"}},
 		"all types":            {atEnd: restoring(), want: all},
 		"too many for trailer": {atEnd: restoring(many...), want: all},
-		"ended before":         {atEnd: membership.Delivery{Resumed: began - 1}},
-		"ended meanwhile":      {atEnd: membership.Delivery{Resumed: began + 1}, want: all},
+		"ended before":         {atEnd: membership.Delivery{Resumed: began - 1, Restored: began - 1}},
+		"ended meanwhile":      {atEnd: membership.Delivery{Resumed: began + 1, Restored: began + 1}, want: all},
+		"operator has resumed": {atEnd: membership.Delivery{Resumed: began + 1, Restored: began - 1}},
+		"old pause has ended":  {atEnd: membership.Delivery{Resumed: began + 1}, isOld: true, want: all},
 		"operator's pause":     {atEnd: membership.Delivery{Paused: true}},
 		"old restore's pause":  {atEnd: membership.Delivery{Paused: true}, isOld: true, want: all},
 	} {
@@ -62,6 +64,9 @@ func TestTrailerTellsOfRestores(t *testing.T) {
 		info, err := Check(&b, int64(b.Len()))
 		if err != nil || !slices.Equal(info.End.Restoring, x.want) {
 			t.Errorf("%s: got %v, %v; want %v", name, info.End.Restoring, err, x.want)
+		}
+		if want := x.only != nil; info.IsSelection != want {
+			t.Errorf("%s: got a selection: %v, want %v", name, info.IsSelection, want)
 		}
 		if got, want := info.End.WasRestoring("b"), slices.Equal(x.want, all); got != want {
 			t.Errorf("%s: got %v for the type b, want %v", name, got, want)

@@ -104,6 +104,10 @@ const RateDebts = 5
 // member would not apply that command.
 const BackupSchedule = 5
 
+// RestoreEnds is the cluster version from which the placement tells the end of a restore from that of an operator's
+// pause. An older member would not record it.
+const RestoreEnds = 5
+
 // HeldWork is the cluster version whose binaries hold the saved work of a restore for an operator. That stores
 // nothing new, so a restore asks for it as soon as all members support the version. An older owner refuses the request.
 const HeldWork = 5
