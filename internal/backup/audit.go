@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
-	"maps"
 	"slices"
 	"syscall"
 	"time"
@@ -34,15 +34,39 @@ type reading struct {
 
 // audit reads those files of the newest chain that are new, have changed, or were read long ago. Then it reports.
 func (l *leader) audit(ctx context.Context, c *Catalog) error {
-	maps.DeleteFunc(l.readings, func(b Backup, _ reading) bool {
-		listed, _ := c.find(b.Number)
-		return listed != b
-	})
+	hasChanged := map[uint64]bool{}
+	for b := range l.readings {
+		if listed, _ := c.find(b.Number); listed != b {
+			delete(l.readings, b)
+			hasChanged[b.Number] = true
+		}
+	}
 	var err error
 	if chain, _ := c.Chain(c.Newest()); len(c.Backups) > 0 {
+		if l.reads > 0 { // the audit that is waiting for this one reads the others
+			chain = slices.DeleteFunc(chain, func(b Backup) bool { return !hasChanged[b.Number] })
+		}
 		err = l.readChain(ctx, c, chain, time.Now().Add(-l.rereadInterval(chain)))
 	}
 	return cmp.Or(err, l.report(ctx, c))
+}
+
+// auditMeanwhile lists c again and audits it, if that is due. A save or a read calls it often, because it may take hours.
+func (l *leader) auditMeanwhile(ctx context.Context, c *Catalog) {
+	if time.Since(l.listedAt) >= auditInterval && l.relist(ctx, c) == nil {
+		l.audit(ctx, c) // a later audit repeats an error
+	}
+}
+
+// watchedReader calls a function before each read.
+type watchedReader struct {
+	io.Reader
+	before func()
+}
+
+func (r watchedReader) Read(p []byte) (int, error) {
+	r.before()
+	return r.Reader.Read(p)
 }
 
 func (l *leader) rereadInterval(chain []Backup) time.Duration {
@@ -70,7 +94,9 @@ func (l *leader) readChain(ctx context.Context, c *Catalog, chain []Backup, sinc
 
 // read verifies a file, and records the result. It fails if that is unknown, or if a new file is of no use.
 func (l *leader) read(ctx context.Context, c *Catalog, b Backup) error {
-	info, err := snapshot.Check(c.File(ctx, b).Stream(), b.Bytes)
+	l.reads++
+	info, err := snapshot.Check(watchedReader{c.File(ctx, b).Stream(), func() { l.auditMeanwhile(ctx, c) }}, b.Bytes)
+	l.reads--
 	if err == nil && !info.Began.Truncate(time.Second).Equal(b.Began) {
 		err = fmt.Errorf("%w: another one has its name", snapshot.ErrDamaged)
 	}

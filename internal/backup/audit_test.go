@@ -136,6 +136,39 @@ func TestDamageIsFoundDuringALongSave(t *testing.T) {
 	})
 }
 
+func TestDamageIsFoundDuringALongRead(t *testing.T) {
+	for name, damage := range map[string]func([]byte) []byte{"deleted": deleteFile, "overwritten": damageValue} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, rarely, func(t *testing.T, c *cluster) {
+				for range 15 {
+					c.skip(rarely.Every)
+				}
+				c.inject("ReadAt", func() error { time.Sleep(50 * time.Second); return nil })
+				c.restart() // a new leader reads the whole chain
+				time.Sleep(90 * time.Second)
+				c.edit(0, damage)
+				time.Sleep(auditInterval + time.Minute)
+				c.expectDamage(true, true)
+				c.inject("ReadAt", nil)
+				time.Sleep(auditInterval)
+				c.expectDamage(true, false)
+			})
+		})
+	}
+}
+
+func TestBackupThatCannotFitIsRefusedAtOnce(t *testing.T) {
+	withCluster(t, rarely, func(t *testing.T, c *cluster) {
+		c.stop()
+		c.location.Bucket = "b"
+		c.dataBytes = 1e12
+		c.start(rarely)
+		c.inject("Append", func() error { t.Error("the upload has begun"); return nil })
+		c.skip(rarely.Every)
+		c.expectError("raise limits.memory")
+	})
+}
+
 func TestBackupCountsOnlyAfterItIsReadBack(t *testing.T) {
 	faults := map[string]func(c *cluster){
 		"cannot be read back": func(c *cluster) {

@@ -45,6 +45,7 @@ type cluster struct {
 	location  destination.Location
 	pages     int // that each save reads before the key
 	handovers int
+	dataBytes int64
 }
 
 // withCluster runs f in virtual time, just after the first backup.
@@ -165,9 +166,16 @@ func (c *cluster) TransferLeadership() error {
 	return nil
 }
 
-func (c *cluster) DataBytes(context.Context) int64 { return 0 }
+func (c *cluster) DataBytes(context.Context) (n int64) {
+	c.locked(func() { n = c.dataBytes })
+	return n
+}
 
-func (c *cluster) Memory() *budget.Account { return new(budget.Account) }
+func (c *cluster) Memory() *budget.Account {
+	account := new(budget.Account)
+	account.SetLimit(8 << 20)
+	return account
+}
 
 func (c *cluster) ControlDelivery(_ context.Context, cmd membership.DeliveryCommand) error {
 	c.locked(func() {

@@ -21,6 +21,8 @@ type leader struct {
 	index   *snapshot.Index // of the backup with the number indexed
 	indexed uint64
 
+	listedAt time.Time          // of the last attempt
+	reads    int                // that have begun and not ended; see auditMeanwhile
 	readings map[Backup]reading // nil before the first listing
 	counted  uint64             // backups with a higher number are new, and have not been read back
 	broken   uint64             // no backup up to this number may be extended, because its chain has lost a file
@@ -62,8 +64,8 @@ func (l *leader) begin(ctx context.Context) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, _, err := list(ctx, l.dest, p.ClusterID)
-	if err != nil {
+	c := &Catalog{Dir: p.ClusterID}
+	if err := l.relist(ctx, c); err != nil {
 		return nil, err
 	}
 	// Such files must not pass for this cluster's, or expire those. A save would raise the version past them.
@@ -83,6 +85,7 @@ func (l *leader) begin(ctx context.Context) (*Catalog, error) {
 
 // relist replaces the content of c with a new listing.
 func (l *leader) relist(ctx context.Context, c *Catalog) error {
+	l.listedAt = time.Now()
 	now, _, err := list(ctx, l.dest, c.Dir)
 	if err == nil {
 		*c = *now
@@ -107,6 +110,10 @@ func (l *leader) untilNext(c *Catalog) time.Duration {
 
 // save makes a backup, and lists c again. It is based on the newest one, if that is possible.
 func (l *leader) save(ctx context.Context, c *Catalog) error {
+	partBytes, err := l.partBytes(ctx, c)
+	if err != nil {
+		return err
+	}
 	// A full backup follows any loss. It costs more than one on what is left, but that may be damaged too.
 	chain, _ := l.intactChain(c, c.Newest())
 	if c.Newest().Number <= l.broken || !l.policy.mayExtend(chain, l.member.Now()) {
@@ -116,9 +123,9 @@ func (l *leader) save(ctx context.Context, c *Catalog) error {
 	if err != nil {
 		return err
 	}
-	saver.Progress = l.auditMeanwhile(ctx, *c)
-	partBytes, release := l.reservePart(ctx)
-	defer release()
+	saver.Progress = func(int, int) { l.auditMeanwhile(ctx, c) }
+	l.member.Memory().Charge(partBytes)
+	defer l.member.Memory().Release(partBytes)
 	defer l.updatePlacement(ctx) // ends the snapshot; otherwise the next round does, or the next leader
 	b := Backup{Began: saver.Head.Began.Truncate(time.Second), IsDuringRestore: snapshot.IsRestoring(l.member.Placement())}
 	if saver.Head.Base != nil {
@@ -149,30 +156,16 @@ func (l *leader) save(ctx context.Context, c *Catalog) error {
 	return err
 }
 
-// auditMeanwhile returns a snapshot.Saver.Progress that goes on with the audits, because a save may take hours.
-func (l *leader) auditMeanwhile(ctx context.Context, c Catalog) func(keys, percent int) {
-	audited := time.Now()
-	return func(int, int) {
-		if time.Since(audited) < auditInterval {
-			return
-		}
-		if l.relist(ctx, &c) == nil {
-			l.audit(ctx, &c) // the audit after the save repeats an error
-		}
-		audited = time.Now()
-	}
-}
-
-// reservePart returns the size of the parts of the next upload, and charges one to the member's memory.
-func (l *leader) reservePart(ctx context.Context) (bytes int, release func()) {
+// partBytes returns the size of the parts of the next upload, or an error if the member lacks the memory for one.
+func (l *leader) partBytes(ctx context.Context, c *Catalog) (int, error) {
 	var fileBytes int64
 	if l.dest.Bucket != "" { // a directory takes any number of parts
 		fileBytes = l.member.DataBytes(ctx)
+		if chain, err := c.Chain(c.Newest()); err == nil { // that estimate lacks the members that are slow to answer
+			fileBytes = max(fileBytes, chain[0].Bytes)
+		}
 	}
-	memory := l.member.Memory()
-	bytes = destination.PartBytes(fileBytes, memory.Limit())
-	memory.Charge(bytes)
-	return bytes, func() { memory.Release(bytes) }
+	return destination.PartBytes(fileBytes, l.member.Memory().Limit())
 }
 
 // newSaver returns a saver of what has changed since chain. It saves all keys if chain is of no use.

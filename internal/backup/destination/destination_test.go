@@ -126,9 +126,12 @@ func TestPartsFitS3AndTheMemory(t *testing.T) {
 	for _, x := range []struct {
 		file           int64
 		maxBytes, want int
-	}{{0, plenty, minPartBytes}, {40e9, plenty, minPartBytes}, {1e12, plenty, 200e6}, {1e12, 50e6, 50e6}, {1e12, 1e6, minPartBytes}} {
-		if got := PartBytes(x.file, x.maxBytes); got != x.want {
-			t.Errorf("%+v: got %d", x, got)
+	}{
+		{0, plenty, minPartBytes}, {40e9, plenty, minPartBytes}, {1e12, plenty, 200e6 + 2}, {1e12, 150e6, 150e6},
+		{1e12, 50e6, 100e6 + 1}, {100e9, 1e6, 10e6 + 1}, {1e12, 1e6, 0},
+	} {
+		if got, err := PartBytes(x.file, x.maxBytes); got != x.want || (err != nil) != (got == 0) {
+			t.Errorf("%+v: got %d, %v", x, got, err)
 		}
 	}
 	s := new(flakyStore)

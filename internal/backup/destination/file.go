@@ -12,12 +12,20 @@ const (
 	minPartBytes = 8 << 20
 	// maxParts is the limit of S3. Some stores accept only equal parts, so they cannot grow as it comes near.
 	maxParts = 10_000
+	// maxOverdraft is how many times its account a part may take, if the backup would otherwise fail.
+	maxOverdraft = 4
 )
 
-// PartBytes returns the size of the parts for a file of about fileBytes. It leaves room for twice as much, unless
-// a part would then exceed maxBytes.
-func PartBytes(fileBytes int64, maxBytes int) int {
-	return max(int(min(2*fileBytes/maxParts, int64(maxBytes))), minPartBytes)
+// PartBytes returns the size of the parts for a file of about fileBytes. It leaves room for twice as much, if such a
+// part fits into memoryBytes. It fails if even the smallest part that suffices would endanger the member.
+func PartBytes(fileBytes int64, memoryBytes int) (int, error) {
+	memoryBytes = max(memoryBytes, minPartBytes)
+	needed := int(fileBytes/maxParts) + 1
+	if needed/maxOverdraft > memoryBytes {
+		return 0, fmt.Errorf("a bucket takes %d GB of keys only in parts of %d MiB, which this member cannot hold; "+
+			"raise limits.memory, or back up into a directory", fileBytes/1e9, needed>>20)
+	}
+	return max(min(2*needed, memoryBytes), needed, minPartBytes), nil
 }
 
 // Write creates a file with what fill writes. After an error, the file is complete or does not exist.
