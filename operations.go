@@ -30,7 +30,7 @@ func (o operator) Save(ctx context.Context, path string, opt admin.SaveOptions) 
 	saved := admin.Saved{Path: r.File}
 	for _, t := range r.Types {
 		saved.Keys += t.Keys
-		saved.Bytes += t.Bytes
+		saved.Bytes += int64(t.Bytes)
 	}
 	if r.Flaw != nil {
 		return saved, classError{r.Flaw, ErrFlawed}

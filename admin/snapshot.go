@@ -15,7 +15,7 @@ type SaveOptions struct {
 type Saved struct {
 	Path  string // of the file that was written
 	Keys  int    // including the segments of logs, and the records of idempotency keys
-	Bytes int    // of those keys, before compression
+	Bytes int64  // of those keys, before compression
 }
 
 // RestoreOptions configure chainmail.Admin.Restore. The zero value restores all keys that do not exist.
