@@ -67,6 +67,7 @@ func shares(b *budget.Budget, l Limits) (fixed, borrowing []share) {
 		{"writes", &b.Writes, 2, 64 << 20},
 		{"inbox", &b.Inbox, 1, 256 << 20},
 		{"outcomes", &b.Outcomes, 1, l.QueuedBytes/4 + 1},
+		{"messages", &b.Messages, 1, 256 << 20},
 		{"client_requests", &b.ClientRequests, 1, 2 * l.ClientBytes}, // one connection gets half of an account
 		{"client_answers", &b.ClientAnswers, 1, 2 * l.ClientBytes},
 		{"http_requests", &b.HTTPRequests.Account, 1, l.QueuedBytes},

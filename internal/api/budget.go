@@ -101,10 +101,18 @@ func (b *meteredBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// measure returns the size of a JSON text with the given number of values as a t, or zero if that is surely small.
+func measure(text []byte, values int, t reflect.Type) codec.Size {
+	if (values+1)*codec.MaxValueBytes(t) <= budget.SmallBytes {
+		return codec.Size{}
+	}
+	return codec.MeasureJSON(text, t)
+}
+
 // admit takes the memory for decoding a JSON text that has the given number of values, or refuses the text.
 func (b *meteredBody) admit(text []byte, values int, size codec.Size) error {
 	if b.message != nil {
-		size.Bytes += codec.MeasureJSON(text, b.message).Bytes
+		size.Bytes += measure(text, values, b.message).Bytes
 	}
 	if err := size.Check(b.maxDecodedBytes); err != nil {
 		return problem("bad-request", "the body is too large: %v", err)
@@ -112,9 +120,14 @@ func (b *meteredBody) admit(text []byte, values int, size codec.Size) error {
 	if max(b.read, size.Bytes) <= budget.SmallBytes {
 		return nil
 	}
-	b.decoded = max(size.Bytes, values*valueBytes)
-	if !b.charge(b.decoded) {
-		return b.err
+	return b.reserve(max(size.Bytes, values*valueBytes))
+}
+
+// reserve takes more memory for what the body is decoded to. The error is a Problem.
+func (b *meteredBody) reserve(bytes int) error {
+	b.decoded += bytes
+	if !b.charge(bytes) {
+		return problem("overloaded", "%v", b.err)
 	}
 	return nil
 }

@@ -17,6 +17,8 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/binenc"
+	"chainmail/internal/budget"
+	"chainmail/internal/snapshot"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -132,6 +134,58 @@ func TestMessageIsChargedByItsType(t *testing.T) {
 		w, _ := postPacked(s, "/v1/actors/shelf/k/used", repeated("{}", 1000))
 		if during, _ := strconv.Atoi(strings.TrimSpace(w.Body.String())); during < 1000<<10 || s.long.budget.HTTPRequests.Used() != 0 {
 			t.Errorf("got %s during the call and %d afterwards, want 1,000 KiB and 0", w.Body, s.long.budget.HTTPRequests.Used())
+		}
+	})
+}
+
+// Short requests that expand wait for memory, so that they do not add up.
+func TestExpandingRequestIsCharged(t *testing.T) {
+	const n = 200
+	shelves := actor.NewType("shelf", actor.Options[shelf]{})
+	actor.Handle(shelves, "add", func(_ context.Context, _ *shelf, o order) (int, error) { return len(o.Lines), nil })
+	pages := map[string][]byte{}
+	var packed []byte
+	for i := range n {
+		pages[strconv.Itoa(i)] = nil
+		packed = binenc.Append(binenc.Append(packed, "/"+strconv.Itoa(i)), "")
+	}
+	restoreOf := func(pages map[string][]byte) string {
+		text, _ := json.Marshal(RestoreRequest{Keys: snapshot.Pack([]snapshot.Key{{Type: "kv", Key: "k", Pages: pages}}), DryRun: true})
+		return string(text)
+	}
+	rowOf := func(fields string) string { return `{"dry_run":true,"rows":[{"key":"k",` + fields + `}]}` }
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{shelves}})
+		s := NewServer(c.Node(0), Options{})
+		b := s.long.budget
+		for _, x := range []struct{ path, body string }{
+			{"/v1/snapshot", restoreOf(map[string][]byte{"v": make([]byte, 1<<20)})},
+			{"/v1/snapshot", restoreOf(pages)},
+			{"/v1/import/shelf", rowOf(`"state":{"Lines":` + repeated("{}", 100) + `}`)},
+			{"/v1/import/shelf", rowOf(`"state":{"Orders":` + repeated("{}", 100) + `}`)},
+			{"/v1/import/shelf", rowOf(`"state":{},"raw":{"Other":"` + base64.StdEncoding.EncodeToString(packed) + `"}`)},
+		} {
+			full := b.HTTPRequests.Limit()
+			b.HTTPRequests.Charge(full)
+			if w, _ := postPacked(s, x.path, x.body); w.Code != http.StatusTooManyRequests || len(x.body) > budget.SmallBytes/2 {
+				t.Errorf("%.60s with %d bytes: got %d %s from a full account, want 429", x.body, len(x.body), w.Code, w.Body)
+			}
+			b.HTTPRequests.Release(full)
+			if w, _ := postPacked(s, x.path, x.body); w.Code != http.StatusOK || b.HTTPRequests.Used() != 0 {
+				t.Errorf("%.60s: got %d %s, and %d bytes are left; want 200 and 0", x.body, w.Code, w.Body, b.HTTPRequests.Used())
+			}
+		}
+
+		body, _ := actor.CBOR.Marshal(map[string]any{"Lines": make([]struct{}, 1000)})
+		client, q := c.Client(), rpc.Request{Type: "shelf", Key: "k", Method: "add", Body: body}
+		full := b.Messages.Limit()
+		b.Messages.Charge(full)
+		if _, err := client.Invoke(t.Context(), q); !errors.Is(err, rpc.ErrOverloaded) {
+			t.Errorf("a client's call: got %v from a full account, want %v", err, rpc.ErrOverloaded)
+		}
+		b.Messages.Release(full)
+		if _, err := client.Invoke(t.Context(), q); err != nil || b.Messages.Used() != 0 {
+			t.Errorf("a client's call: got %v, and %d bytes are left; want nil and 0", err, b.Messages.Used())
 		}
 	})
 }

@@ -64,7 +64,7 @@ func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
 	d := codec.NewJSONReader(counter)
 	if body, ok := r.Body.(*meteredBody); ok {
 		d.Admit = func(text []byte) error {
-			size := codec.MeasureJSON(text, reflect.TypeOf(v).Elem())
+			size := measure(text, counter.Values, reflect.TypeOf(v).Elem())
 			if _, isImport := v.(*transfer.ImportRequest); isImport && size.Structs > batch.MaxKeys {
 				return problem("bad-request", "the request has %d rows; send at most %d", size.Structs, batch.MaxKeys)
 			}

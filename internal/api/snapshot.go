@@ -185,9 +185,11 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 	if err := readCallOptions(r, &call); err != nil {
 		return Restored{}, err
 	}
-	keys, err := snapshot.Unpack(q.Keys, batch.MaxKeys)
-	if err != nil {
+	keys, err := snapshot.Unpack(q.Keys, batch.MaxKeys, r.Body.(*meteredBody).reserve)
+	if errors.Is(err, snapshot.ErrDamaged) {
 		return Restored{}, problem("bad-request", "%v", err)
+	} else if err != nil {
+		return Restored{}, err
 	}
 	b := restore.Batch{Keys: keys, Options: q.RestoreOptions, ClusterVersion: q.ClusterVersion.number(), Pause: q.Pause}
 	if err := h.restorer().Prepare(ctx, b); err != nil {

@@ -68,6 +68,9 @@ func (h *actorHandlers) importRows(ctx context.Context, r *http.Request, q trans
 	if err := readCallOptions(r, &call); err != nil {
 		return out, err
 	}
+	if err := r.Body.(*meteredBody).reserve(t.ImportBytes(q.Rows)); err != nil {
+		return out, err
+	}
 	x, err := t.NewImporter(ctx, q.ImportOptions, call)
 	if err != nil {
 		return out, transferProblem(err)

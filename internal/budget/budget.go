@@ -25,6 +25,7 @@ type Budget struct {
 	Mailboxes   Account // messages that wait for their keys
 	LargeStates Account // further copies of large states, while they are loaded, run and committed
 	Outcomes    Account // outcomes that were read from their records, and wait for their calls
+	Messages    Account // large decoded messages from outside the program, while their handlers run
 	Changes     Account // recent commits, for the watchers of prefixes
 	Polls       Account // states and recent entries, for the followers of keys
 	Listings    Account // the pages of keys that are being gathered
@@ -196,6 +197,9 @@ func (a *Account) Acquire(ctx context.Context, n int) (release func(), ok bool) 
 // SmallBytes is what each Holder gets even from a full account. It costs no more than the holder's connection
 // does, and lets small calls through, such as the renewal of a lock.
 const SmallBytes = 16 << 10
+
+// PageBytes is what a page takes besides its name and data, while a restore or an import writes it.
+const PageBytes = 350
 
 // Holder is what one connection or request holds of an Account. It is not safe for concurrent use.
 type Holder struct {

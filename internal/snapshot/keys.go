@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"cmp"
 	"compress/flate"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
+	"chainmail/internal/budget"
 	"chainmail/internal/raw"
 	"chainmail/ring"
 )
@@ -65,14 +67,17 @@ var ErrDamaged = errors.New("the snapshot is damaged")
 func Pack(keys []Key) []byte { return compress(appendKeys(nil, keys...)) }
 
 // Unpack returns the keys that Pack has encoded. It fails if there are more than maxKeys, because
-// a small input can inflate to millions.
-func Unpack(b []byte, maxKeys int) ([]Key, error) {
-	raw, err := decompress(b, maxBatchBytes)
+// a small input can inflate to millions. It asks reserve for memory as the keys grow, and returns its error.
+func Unpack(b []byte, maxKeys int, reserve func(bytes int) error) ([]Key, error) {
+	raw, err := decompress(b, maxBatchBytes, reserve)
 	if err != nil {
 		return nil, err
 	}
-	return parseKeys(raw, maxKeys, maxUnpackedPages)
+	return parseKeys(raw, maxKeys, maxUnpackedPages, reserve)
 }
+
+// unmetered is the argument reserve of a caller without an account.
+func unmetered(int) error { return nil }
 
 // compressors has values of *flate.Writer. Each takes more memory than most blocks.
 var compressors = sync.Pool{New: func() any {
@@ -90,13 +95,30 @@ func compress(b []byte) []byte {
 	return out.Bytes()
 }
 
-func decompress(b []byte, maxBytes int) ([]byte, error) {
+func decompress(b []byte, maxBytes int, reserve func(bytes int) error) ([]byte, error) {
 	packed := bytes.NewReader(b)
-	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(packed), int64(maxBytes)+1))
+	content := meteredReader{Reader: flate.NewReader(packed), reserve: reserve}
+	raw, err := io.ReadAll(io.LimitReader(&content, int64(maxBytes)+1))
+	if content.refusal != nil {
+		return nil, content.refusal
+	}
 	if err != nil || len(raw) > maxBytes || packed.Len() > 0 {
 		return nil, fmt.Errorf("%w: a batch of %d bytes cannot be decompressed", ErrDamaged, len(b))
 	}
 	return raw, nil
+}
+
+// meteredReader reserves twice what it reads, because io.ReadAll ends with a copy.
+type meteredReader struct {
+	io.Reader
+	reserve func(bytes int) error
+	refusal error
+}
+
+func (m *meteredReader) Read(p []byte) (int, error) {
+	n, err := m.Reader.Read(p)
+	m.refusal = m.reserve(2 * n)
+	return n, cmp.Or(m.refusal, err)
 }
 
 func appendKeys(dst []byte, keys ...Key) []byte {
@@ -110,13 +132,13 @@ func appendKeys(dst []byte, keys ...Key) []byte {
 	return dst
 }
 
-func parseKeys(b []byte, maxKeys, maxPages int) (keys []Key, err error) {
+func parseKeys(b []byte, maxKeys, maxPages int, reserve func(bytes int) error) (keys []Key, err error) {
 	pagesLeft := uint64(maxPages)
 	for r := binenc.NewReader(b); r.More(); {
 		if len(keys) == maxKeys {
 			return nil, fmt.Errorf("%w: a batch has more than %d keys", ErrDamaged, maxKeys)
 		}
-		k, err := parseKey(&r, &pagesLeft)
+		k, err := parseKey(&r, &pagesLeft, reserve)
 		if err != nil {
 			return nil, fmt.Errorf("key %d of a batch: %w", len(keys)+1, err)
 		}
@@ -126,7 +148,7 @@ func parseKeys(b []byte, maxKeys, maxPages int) (keys []Key, err error) {
 }
 
 // parseKey reads one key, and subtracts its pages from pagesLeft.
-func parseKey(r *binenc.Reader, pagesLeft *uint64) (Key, error) {
+func parseKey(r *binenc.Reader, pagesLeft *uint64, reserve func(bytes int) error) (Key, error) {
 	k := Key{Type: r.Text(), Key: r.Text()}
 	ahead := *r // a copy, to check the number of pages before they are allocated
 	pages := ahead.Number()
@@ -134,6 +156,9 @@ func parseKey(r *binenc.Reader, pagesLeft *uint64) (Key, error) {
 		return Key{}, fmt.Errorf("%w: a key has %d pages; at most %d are possible", ErrDamaged, pages, *pagesLeft)
 	}
 	*pagesLeft -= pages
+	if err := reserve(int(pages) * budget.PageBytes); err != nil {
+		return Key{}, err
+	}
 	k.Pages = r.Pages()
 	if r.Bad() || k.Type == "" {
 		return Key{}, fmt.Errorf("%w: a key cannot be read", ErrDamaged)

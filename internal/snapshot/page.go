@@ -227,7 +227,7 @@ func ParsePage(b []byte) (p Page, err error) {
 		p.readRuns(&r)
 	}
 	count := r.Number()
-	p.Keys, err = parseKeys(r.Rest(), len(b), len(b)) // uncompressed, so its size is the limit
+	p.Keys, err = parseKeys(r.Rest(), len(b), len(b), unmetered) // uncompressed, so its size is the limit
 	if err != nil || r.Bad() || count != uint64(len(p.Keys)) {
 		return Page{}, fmt.Errorf("%w: a page of %d bytes cannot be read", ErrDamaged, len(b))
 	}

@@ -54,7 +54,7 @@ func (r *reader) advance() error {
 		}
 	}
 	pagesLeft := uint64(maxUnpackedPages)
-	k, err := parseKey(&r.batch, &pagesLeft)
+	k, err := parseKey(&r.batch, &pagesLeft, unmetered)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (r *reader) readBlock() error {
 	}
 	switch kind {
 	case keysKind:
-		b, err = decompress(b, maxUnpackedBytes)
+		b, err = decompress(b, maxUnpackedBytes, unmetered)
 		r.batch = binenc.NewReader(b)
 	case indexKind:
 		r.indexOffset = offset

@@ -162,13 +162,13 @@ func FuzzRead(f *testing.F) {
 }
 
 func TestUnpackLimitsCounts(t *testing.T) {
-	if _, err := Unpack(Pack(sample), len(sample)-1); !errors.Is(err, ErrDamaged) {
+	if _, err := Unpack(Pack(sample), len(sample)-1, unmetered); !errors.Is(err, ErrDamaged) {
 		t.Errorf("too many keys: got %v, want %v", err, ErrDamaged)
 	}
 	pages := maxUnpackedPages/2 + 1
 	key := binenc.AppendNumber(binenc.Append(binenc.Append(nil, "kv"), "k"), uint64(pages))
 	key = append(key, make([]byte, 2*pages)...) // empty names and data
-	if _, err := Unpack(compress(slices.Concat(key, key)), 2); !errors.Is(err, ErrDamaged) {
+	if _, err := Unpack(compress(slices.Concat(key, key)), 2, unmetered); !errors.Is(err, ErrDamaged) {
 		t.Errorf("too many pages: got %v, want %v", err, ErrDamaged)
 	}
 }
@@ -177,8 +177,8 @@ func TestUnpackLimitsCounts(t *testing.T) {
 func FuzzUnpack(f *testing.F) {
 	f.Add(Pack(sample))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if keys, err := Unpack(b, 1<<18); err == nil {
-			if again, err := Unpack(Pack(keys), len(keys)); err != nil || !reflect.DeepEqual(keys, again) {
+		if keys, err := Unpack(b, 1<<18, unmetered); err == nil {
+			if again, err := Unpack(Pack(keys), len(keys), unmetered); err != nil || !reflect.DeepEqual(keys, again) {
 				t.Errorf("%v is read as %v, %v", keys, again, err)
 			}
 		}

@@ -10,11 +10,13 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/logs"
 	"chainmail/internal/batch"
+	"chainmail/internal/budget"
 	"chainmail/internal/member"
 	"chainmail/internal/syncx"
 	"chainmail/internal/upgrade"
@@ -204,7 +206,27 @@ func (x *Importer) check(ctx context.Context, rows []ImportRow) error {
 }
 
 // maxConvertedBytes limits the rows that write holds in their stored form, which can be a thousand times their JSON.
-const maxConvertedBytes = 16 << 20
+const maxConvertedBytes = 4 << 20
+
+// ImportBytes estimates the memory that an import of rows takes besides their JSON. It converts one at a time.
+func (t Type) ImportBytes(rows []ImportRow) int {
+	if t.custom == nil { // their stored form is no larger
+		return 0
+	}
+	valueBytes := t.custom.ImportedValueBytes()
+	var sum, largest int
+	for i := range rows {
+		var text codec.JSONCounter
+		text.Add(rows[i].State)
+		if rows[i].Entry != nil {
+			text.Add(rows[i].Entry.Value)
+		}
+		bytes := (text.Values+1)*valueBytes + rows[i].RawPages()*budget.PageBytes
+		sum += bytes
+		largest = max(largest, bytes)
+	}
+	return min(sum, maxConvertedBytes+min(largest, codec.MaxDecodedBytes))
+}
 
 // write stores the rows, unless one cannot be converted. Those of one key that follow each other are stored in
 // their order.

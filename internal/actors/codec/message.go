@@ -28,6 +28,7 @@ type Message struct {
 	outline    func() (_ *outline, isAmbiguous bool)
 	isProtobuf bool
 	syntax     syntax // nil unless the encoding is CBOR or JSON
+	valueBytes int    // see MaxValueBytes
 }
 
 // NewMessage returns the Message for values of type t that c encodes.
@@ -36,6 +37,7 @@ func NewMessage(c Codec, t reflect.Type) *Message {
 	m := &Message{codec: c, t: t, isProtobuf: isNative && c == Protobuf}
 	if !isNative && Base(c) != nil {
 		m.syntax = syntaxOf(Base(c))
+		m.valueBytes = MaxValueBytes(t)
 	}
 	m.outline = sync.OnceValues(func() (*outline, bool) {
 		if m.syntax == nil {

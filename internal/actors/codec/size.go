@@ -17,6 +17,9 @@ import (
 // values bound that, because {} stands for a struct of any size.
 const MaxDecodedBytes = 64 << 20
 
+// NegligibleBytes is the Size up to which a message is not worth measuring.
+const NegligibleBytes = 256 << 10
+
 // Size estimates what a decoder allocates for the slices, maps and pointers in a value. It leaves out texts,
 // which take no more than their encoding.
 type Size struct {
@@ -38,16 +41,21 @@ func MeasureJSON(text []byte, t reflect.Type) Size { return measure(jsonSyntax{}
 
 // checkJSONSize returns an error if a valid JSON text is too large to be decoded into v.
 func checkJSONSize(text []byte, v any) error {
-	return MeasureJSON(text, reflect.TypeOf(v).Elem()).Check(MaxDecodedBytes)
+	t := reflect.TypeOf(v).Elem()
+	if len(text)*MaxValueBytes(t) <= MaxDecodedBytes {
+		return nil
+	}
+	return MeasureJSON(text, t).Check(MaxDecodedBytes)
 }
 
-// Measure returns the Size of an encoded message. It is zero if the message is malformed, or encodes itself.
+// Measure returns the Size of an encoded message. It is zero if the message is malformed or encodes itself, and may
+// be zero in place of up to NegligibleBytes.
 func (m *Message) Measure(body []byte) Size {
 	if m.isProtobuf {
 		v := marshalSource(reflect.New(m.t).Interface()).(proto.Message)
 		return Size{Bytes: measureProtobuf(body, v.ProtoReflect().Descriptor(), protowire.DefaultRecursionLimit)}
 	}
-	if m.syntax == nil || !m.syntax.isValid(body) {
+	if m.syntax == nil || len(body)*m.valueBytes <= NegligibleBytes || !m.syntax.isValid(body) {
 		return Size{}
 	}
 	return measure(m.syntax, body, m.t)
@@ -60,6 +68,52 @@ const (
 	spareMapSlots = 7   // in a map with one entry
 	maxInlineSlot = 144 // larger entries are allocated one by one
 )
+
+var maxValueBytes sync.Map // of reflect.Type to int
+
+// MaxValueBytes bounds what one value of JSON or CBOR adds to the Size of a t. It is 0 unless t has slices, maps,
+// pointers or interfaces. Most texts are so short that this bound makes measuring them needless.
+func MaxValueBytes(t reflect.Type) int {
+	n, ok := maxValueBytes.Load(t)
+	if !ok {
+		const allocations = 3 // its room in a slice or map, the target of its pointer, and what that embeds
+		n = allocations * largestAllocation(t, map[reflect.Type]bool{timeType: true})
+		maxValueBytes.Store(t, n)
+	}
+	return n.(int)
+}
+
+func largestAllocation(t reflect.Type, seen map[reflect.Type]bool) (n int) {
+	if seen[t] {
+		return 0
+	}
+	seen[t] = true
+	switch t.Kind() {
+	case reflect.Interface:
+		return largestAllocation(typesInInterface[objectClass], seen)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			n = max(n, largestAllocation(f.Type, seen))
+		}
+		return max(n, fieldsOf(t).embeddedBytes)
+	case reflect.Map:
+		n = headerBytes + entryBytes(t, true)
+	case reflect.Pointer, reflect.Slice:
+		n = int(t.Elem().Size())
+	case reflect.Array:
+	default:
+		return 0
+	}
+	return max(n, largestAllocation(t.Elem(), seen))
+}
+
+func entryBytes(mapType reflect.Type, isFirst bool) int {
+	slot := int(mapType.Key().Size() + mapType.Elem().Size())
+	if isFirst {
+		return slot + spareMapSlots*min(slot, maxInlineSlot)
+	}
+	return slot
+}
 
 func measureProtobuf(b []byte, d protoreflect.MessageDescriptor, depthLeft int) int {
 	total := headerBytes + scalarBytes*d.Fields().Len()
@@ -96,6 +150,9 @@ func (m *meter) addValue(b []byte, t reflect.Type) (rest []byte) {
 	for m.syntax == (cborSyntax{}) && b[0]&0xe0 == cborTag { // the decoder ignores those that it does not know
 		_, _, size := cborHead(b)
 		b = b[size:]
+	}
+	if t == jsonRawType { // it stays a text
+		t = nil
 	}
 	class, c := m.enter(b)
 	if class == scalarClass || t == nil {
@@ -146,11 +203,7 @@ func (m *meter) addItem(t reflect.Type, key []byte, count int) reflect.Type {
 			m.Structs++
 		}
 	case kind == reflect.Map && key != nil:
-		slot := int(t.Key().Size() + t.Elem().Size())
-		m.Bytes += slot
-		if count == 2 { // the first entry
-			m.Bytes += spareMapSlots * min(slot, maxInlineSlot)
-		}
+		m.Bytes += entryBytes(t, count == 2)
 	case kind == reflect.Struct && key != nil:
 		if key[0] == cborText|cborIndefinite { // the name comes in chunks, which no encoder of ours writes
 			m.Bytes += MaxDecodedBytes + 1

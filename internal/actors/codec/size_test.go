@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/types/known/structpb"
 
@@ -48,6 +49,11 @@ func TestSizeIsWhatDecodingTakes(t *testing.T) {
 		if got < allocated/6 || got > 2*allocated {
 			t.Errorf("%.30s: got %d bytes, and decoding allocates %d", text, got, allocated)
 		}
+		var c JSONCounter
+		c.Add([]byte(text))
+		if bound := (c.Values + 1) * MaxValueBytes(reflect.TypeFor[wideMessage]()); got > bound {
+			t.Errorf("%.30s: got %d bytes, above the bound of %d", text, got, bound)
+		}
 	}
 	// Cheap elements do not count as the largest one of their message.
 	for _, text := range []string{`{"Pointers":` + list("null") + `}`, `{"Small":` + list("1") + `}`, `{"Other":` + list("{}") + `}`} {
@@ -88,6 +94,20 @@ func TestLargeMessageIsNotDecoded(t *testing.T) {
 		if err == nil || again != nil || allocated > 1<<20 {
 			t.Errorf("%s: got %v after %d allocated bytes, want a refusal within 1 MiB", name, err, allocated)
 		}
+	}
+}
+
+func TestSmallOrFlatMessageIsNotMeasured(t *testing.T) {
+	type flat struct {
+		Name    string
+		At      time.Time
+		Numbers [4]Wide
+	}
+	if got := MaxValueBytes(reflect.TypeFor[flat]()); got != 0 {
+		t.Errorf("a value of a flat type may take %d bytes, want 0", got)
+	}
+	if got := messageFor[[]Wide](JSON).Measure([]byte("[{},{}]")); got != (Size{}) {
+		t.Errorf("got %+v for a short message, want that it is not measured", got)
 	}
 }
 

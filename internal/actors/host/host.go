@@ -82,6 +82,7 @@ type Config struct {
 	Dependencies []any
 	Logger       hclog.Logger    // nil: nothing is logged
 	Outcomes     *budget.Account // for outcomes that were read from their records; nil: no limit
+	Messages     *budget.Account // for decoded messages from outside the program; nil: no limit
 }
 
 // Clock has the cluster time. member.Clock implements it.
@@ -116,6 +117,7 @@ var builtin = kinds.Builtin()
 // New returns a Host that runs the actors of the types in cfg.
 func New(cfg Config) *Host {
 	cfg.Outcomes = cmp.Or(cfg.Outcomes, new(budget.Account))
+	cfg.Messages = cmp.Or(cfg.Messages, new(budget.Account))
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
 		feeds: map[string][]*Feed{}, recordWrites: semaphore.NewWeighted(maxRecordWrites),
 		erasures: semaphore.NewWeighted(maxErasures)}

@@ -419,8 +419,10 @@ func (i *instance) call(ctx context.Context, t *Turn, e *protocol.Execute) ([]by
 	if m == nil {
 		return nil, i.d.NoMethod(e.Method)
 	}
-	if err := m.checkSize(t, e); err != nil {
+	if bytes, err := m.reserveDecoded(t, e); err != nil {
 		return nil, err
+	} else if bytes > 0 {
+		defer i.h.cfg.Messages.Release(bytes)
 	}
 	return m.Handle(ctx, state, e.Body)
 }

@@ -40,15 +40,23 @@ func (m *Method) EncodeAnswer(ctx context.Context, v any) ([]byte, error) {
 	return m.answerFields.Mark(body), nil // it is the message of the method ReplyTo
 }
 
-// checkSize refuses a message from outside the program that would take too much memory once it is decoded.
-func (m *Method) checkSize(t *Turn, e *protocol.Execute) error {
+// reserveDecoded takes memory for decoding a message from outside the program, or refuses the message. The caller
+// must release the returned bytes.
+func (m *Method) reserveDecoded(t *Turn, e *protocol.Execute) (bytes int, _ error) {
 	if !e.IsExternal || m.isInternal() || t.runsStoredMessage() {
-		return nil
+		return 0, nil
 	}
-	if err := m.fields.Measure(e.Body).Check(codec.MaxDecodedBytes); err != nil {
-		return protocol.Errorf(protocol.AppBadBody, "the message is too large: %v", err)
+	size := m.fields.Measure(e.Body)
+	switch err := size.Check(codec.MaxDecodedBytes); {
+	case err != nil:
+		return 0, protocol.Errorf(protocol.AppBadBody, "the message is too large: %v", err)
+	case size.Bytes <= codec.NegligibleBytes:
+		return 0, nil
+	case !t.i.h.cfg.Messages.Reserve(size.Bytes, 0):
+		return 0, protocol.Errorf(protocol.AppOverloaded, "too many messages with large lists or maps are running; "+
+			"try again later, or raise limits.memory")
 	}
-	return nil
+	return size.Bytes, nil
 }
 
 // Decode decodes a message of m into the value that v points to. It fails if the message sets a field that
