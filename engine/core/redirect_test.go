@@ -52,3 +52,15 @@ func TestLocalRedirectIsFollowedWithoutPause(t *testing.T) {
 		t.Errorf("got attempts at %q, want one at %s", got, want)
 	}
 }
+
+func TestOnlyHintsDoNotWaitForAnOwner(t *testing.T) {
+	for method, want := range map[string]int{"put": 0, protocol.NotifyMethod: 1} {
+		s := stableSolo(t, "a")
+		s.adopt(s.next(protocol.Stable, "bcd", "bcd"))
+		s.markDown("bcd")
+		s.ask(method)
+		if got := len(take[*Reply](s)); got != want {
+			t.Errorf("%s: got %d answers at once, want %d", method, got, want)
+		}
+	}
+}

@@ -55,6 +55,11 @@ func (r *router) route(p *Call) {
 		return
 	}
 	pl := r.cluster.placeKey(p.token.of(&p.Key), p.Key)
+	if pl.owner == "" && protocol.MethodOf(p.Method).IsHint {
+		// Its sender repeats it each second. Retries would cost each waiting queue far more than that.
+		r.callers.done(p, r.cluster.result(protocol.CodeUnavailable, r.cluster.noOwnerReason(p.Key, pl)))
+		return
+	}
 	if pl.owner == "" {
 		// No replica can run the key now. One may come back before the call's deadline.
 		r.callers.retryLater(p, r.cluster.noOwnerReason(p.Key, pl))

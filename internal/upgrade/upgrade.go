@@ -17,7 +17,8 @@ var Features = []string{
 		"compensations that wait for all attempts, and restores from store format 7",
 	3: "logs in the states of actors, and watches that get only the pages that have changed",
 	4: "restores that pause only their types, imports of any type, erasure, and smaller incremental snapshots",
-	5: "replacements that inherit tokens, and moves, repairs and backups that skip the unchanged outcomes of a key",
+	5: "replacements that inherit tokens, cheaper moves and backups of busy keys, marks of erasures, " +
+		"offsets that are never issued twice, restores of removed types, and a record that backups are scheduled",
 }
 
 // oldest is the lowest cluster version that this binary supports. It never rises, because what a
