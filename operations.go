@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 
 	"chainmail/admin"
 	"chainmail/internal/backup"
 	"chainmail/internal/disk"
+	"chainmail/internal/errorx"
 	"chainmail/internal/restore"
 	"chainmail/internal/rows"
 	"chainmail/internal/save"
@@ -33,14 +33,14 @@ func (o operator) Save(ctx context.Context, path string, opt admin.SaveOptions) 
 		saved.Bytes += int64(t.Bytes)
 	}
 	if r.Flaw != nil {
-		return saved, classError{r.Flaw, ErrFlawed}
+		return saved, errorx.WithCause(r.Flaw, ErrFlawed)
 	}
 	return saved, nil
 }
 
 func (o operator) Restore(ctx context.Context, from string, opt admin.RestoreOptions) (admin.Restored, error) {
 	if opt.Key != "" && opt.Type == "" { // the restore would take all keys
-		return admin.Restored{}, classError{fmt.Errorf("the key %q needs a type", opt.Key), ErrBadInput}
+		return admin.Restored{}, errorx.Errorf(ErrBadInput, "the key %q needs a type", opt.Key)
 	}
 	in, err := backup.Open(ctx, from, backup.OpenOptions{AsOf: opt.AsOf})
 	if err != nil {
@@ -113,35 +113,26 @@ func (o operator) FinalizeUpgrade(ctx context.Context, opt admin.UpgradeOptions)
 	return u.Version, err
 }
 
-// classError is an error that also matches a public sentinel.
-type classError struct {
-	error
-	class error
-}
-
-func (e classError) Unwrap() []error { return []error{e.error, e.class} }
-
 // classify lets the error of an operation match the sentinel that Admin documents for it, if there is one.
 func classify(err error) error {
 	switch {
 	case has[*restore.InterruptedError](err), has[*transfer.StoreError](err):
-		return classError{err, ErrInterrupted}
+		return errorx.WithCause(err, ErrInterrupted)
 	case has[*restore.KeptError](err), has[*restore.MissingMembersError](err):
-		return classError{err, ErrIncomplete}
+		return errorx.WithCause(err, ErrIncomplete)
 	case has[*restore.FlawError](err):
-		return classError{err, ErrFlawed}
+		return errorx.WithCause(err, ErrFlawed)
 	case has[*restore.VersionError](err), has[*restore.OldMembersError](err):
-		return classError{err, ErrRefused}
+		return errorx.WithCause(err, ErrRefused)
 	case has[*textio.Error](err), has[*restore.ReadError](err), has[*disk.NameError](err), backup.IsUnusable(err),
-		has[*backup.SeveralClustersError](err), has[*backup.HalfRestoreError](err),
 		slices.ContainsFunc(badInputs, func(bad error) bool { return errors.Is(err, bad) }):
-		return classError{err, ErrBadInput}
+		return errorx.WithCause(err, ErrBadInput)
 	}
 	return err
 }
 
 var badInputs = []error{save.ErrOptions, save.ErrExists, save.ErrNoBase, snapshot.ErrBaseVersion, restore.ErrNotInSnapshot,
-	backup.ErrLocation, backup.ErrNoBackups, backup.ErrOneFile, backup.ErrFuture, backup.ErrTooEarly, backup.ErrClock}
+	backup.ErrLocation, backup.ErrNoBackups, backup.ErrAmbiguous, backup.ErrOneFile, backup.ErrFuture, backup.ErrTooEarly, backup.ErrClock}
 
 func has[E error](err error) bool {
 	_, ok := errors.AsType[E](err)

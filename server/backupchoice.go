@@ -67,17 +67,10 @@ func (c *cli) openSnapshot(cmd *cobra.Command, arg string) (s *backup.Snapshot, 
 // explainOpenError adds the exit code and the next step to an error about the snapshot or destination arg.
 func explainOpenError(arg string, err error) error {
 	const otherTime = "choose another time with --as-of; see: cluster snapshot list DESTINATION"
-	_, hasSeveral := errors.AsType[*backup.SeveralClustersError](err)
-	half, isHalf := errors.AsType[*backup.HalfRestoreError](err)
 	var hint string
 	switch {
-	case hasSeveral:
-		hint = "name one of them as the destination; cluster status shows that of a running cluster"
-	case isHalf:
-		hint = "name a file in place of the destination; the newest is " + half.Newest
-		if half.Before != "" {
-			hint += ", and the last from before the restore is " + half.Before
-		}
+	case errors.Is(err, backup.ErrAmbiguous):
+		hint = "name one of these in place of the destination; see: cluster snapshot list DESTINATION"
 	case errors.Is(err, backup.ErrLocation): // it has its own remedy
 	case errors.Is(err, backup.ErrNoBackups):
 		hint = "name the destination that the members have in backup.to"

@@ -23,6 +23,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/dns"
+	"chainmail/internal/errorx"
 	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
@@ -226,17 +227,10 @@ func (c *Client) do(ctx context.Context, method, path string, retry retryPolicy,
 	}
 	err := c.doWithRetries(ctx, method, path, retry, in, out)
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
-		return &contextError{err, ctx.Err()}
+		return errorx.WithCause(err, ctx.Err())
 	}
 	return err
 }
-
-// contextError is the error of a request whose context is done. errors.Is matches both the request's
-// error and the context's error.
-type contextError struct{ err, cause error }
-
-func (e *contextError) Error() string   { return e.err.Error() }
-func (e *contextError) Unwrap() []error { return []error{e.err, e.cause} }
 
 // sharedRequest is a value of a context. It makes several calls of doWithRetries attempts of one
 // request, so that an abandoned one has no effect after a later one has been answered.

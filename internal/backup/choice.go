@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chainmail/internal/backup/destination"
+	"chainmail/internal/errorx"
 )
 
 // The errors with which Open refuses to choose a backup.
@@ -20,31 +21,9 @@ var (
 	ErrTooEarly  = errors.New("no backup had ended by then")
 	// ErrClock means that the times of the backups contradict their order.
 	ErrClock = errors.New("a clock was wrong")
+	// ErrAmbiguous means that no rule can choose. The text of the error names the candidates.
+	ErrAmbiguous = errors.New("the caller must choose a backup")
 )
-
-// SeveralClustersError is the error for a destination that needs a choice. No rule can make it: the
-// cluster at hand may be a new and empty one, and another may be that of a test.
-type SeveralClustersError struct{ Catalogs []*Catalog }
-
-func (e *SeveralClustersError) Error() string {
-	var choices []string
-	for _, c := range e.Catalogs {
-		choices = append(choices, fmt.Sprintf("%s (%s to %s)", c.Location(),
-			c.Backups[0].Began.Format(time.RFC3339), c.Newest().Began.Format(time.RFC3339)))
-	}
-	return fmt.Sprintf("the destination has the backups of %d clusters: %s", len(choices), strings.Join(choices, ", "))
-}
-
-// HalfRestoreError is the error for a destination whose newest backup is from during a restore. The repeat of
-// that restore would take it, and end its pause with half of the keys.
-type HalfRestoreError struct {
-	Newest string // as in Snapshot.Path
-	Before string // the last backup from before the restore; "" if none is known
-}
-
-func (e *HalfRestoreError) Error() string {
-	return "a restore was unfinished during the newest backup, which may have half of it"
-}
 
 // maxAhead is how far OpenOptions.AsOf may be ahead of this machine's clock and of all backups.
 const maxAhead = time.Minute
@@ -57,7 +36,7 @@ func choose(ctx context.Context, dest *destination.Destination, name string, t t
 		return nil, b, err
 	}
 	if len(catalogs) > 1 {
-		return nil, b, &SeveralClustersError{catalogs}
+		return nil, b, severalClustersError(catalogs)
 	}
 	c = catalogs[0]
 	switch {
@@ -72,13 +51,26 @@ func choose(ctx context.Context, dest *destination.Destination, name string, t t
 	return c, b, err
 }
 
-// checkNewest returns an error if the newest backup is unusable, or from during a restore.
+// severalClustersError leaves the choice to the caller. The cluster at hand may be a new and empty one, and another
+// may be that of a test.
+func severalClustersError(catalogs []*Catalog) error {
+	var choices []string
+	for _, c := range catalogs {
+		choices = append(choices, fmt.Sprintf("%s (%s to %s)", c.Location(),
+			c.Backups[0].Began.Format(time.RFC3339), c.Newest().Began.Format(time.RFC3339)))
+	}
+	return errorx.Errorf(ErrAmbiguous, "the destination has the backups of %d clusters, so name the directory of one: %s",
+		len(choices), strings.Join(choices, ", "))
+}
+
+// checkNewest returns an error if the newest backup is unusable, or from during a restore. The repeat of that
+// restore would take it, and end its pause with half of the keys.
 func (c *Catalog) checkNewest(ctx context.Context) error {
 	end, err := c.Trailer(ctx, c.Newest())
 	if err != nil || !c.Newest().IsDuringRestore && !end.WasRestoring("") {
 		return err
 	}
-	half := &HalfRestoreError{Newest: c.Location().Join(c.Newest().Name()).String()}
+	choices := fmt.Sprint("the newest is ", c.Location().Join(c.Newest().Name()))
 	for _, b := range slices.Backward(c.Backups) {
 		if b.IsDuringRestore {
 			continue
@@ -87,11 +79,11 @@ func (c *Catalog) checkNewest(ctx context.Context) error {
 			break
 		}
 		if !end.WasRestoring("") {
-			half.Before = c.Location().Join(b.Name()).String()
+			choices += fmt.Sprint(", and the last from before the restore is ", c.Location().Join(b.Name()))
 			break
 		}
 	}
-	return half
+	return errorx.Errorf(ErrAmbiguous, "the newest backup may have half of an unfinished restore, so name a file: %s", choices)
 }
 
 // AsOf returns the newest backup that has no write from after t. Those are the ones that had ended by then.

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,7 +70,7 @@ func TestOpenChoosesOrSaysWhyNot(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := Open(t.Context(), dir, OpenOptions{})
-		if half, ok := errors.AsType[*HalfRestoreError](err); !ok || half.Before != pathOf(all[0]) {
+		if !errors.Is(err, ErrAmbiguous) || !strings.HasSuffix(err.Error(), pathOf(all[0])) {
 			t.Errorf("got %#v, want a refusal that names the first backup", err)
 		}
 		s, err := Open(t.Context(), pathOf(marked), OpenOptions{})

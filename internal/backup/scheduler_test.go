@@ -211,9 +211,9 @@ func TestBackupsDuringARestoreAreMarkedAndExpireNothing(t *testing.T) {
 		})
 		time.Sleep(time.Minute)
 		c.expect("Fi") // only its trailer has the mark
-		half, _ := errors.AsType[*HalfRestoreError](c.catalog().checkNewest(t.Context()))
-		if want := c.catalog().Backups[0].Name(); half == nil || !strings.HasSuffix(half.Before, want) {
-			t.Errorf("got %#v, want a refusal that names %s", half, want)
+		err := c.catalog().checkNewest(t.Context())
+		if want := c.catalog().Backups[0].Name(); !errors.Is(err, ErrAmbiguous) || !strings.HasSuffix(err.Error(), want) {
+			t.Errorf("got %v, want a refusal that names %s", err, want)
 		}
 		time.Sleep(2 * time.Minute)
 		c.expect("FiFi")

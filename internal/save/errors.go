@@ -20,15 +20,3 @@ var (
 	ErrNoLeader  = coordinator.ErrNoLeader
 	ErrRestoring = errors.New("a restore was running")
 )
-
-// causedError matches a cause, whose text it leaves out.
-type causedError struct {
-	error
-	cause error
-}
-
-func errorf(cause error, format string, args ...any) error {
-	return causedError{fmt.Errorf(format, args...), cause}
-}
-
-func (e causedError) Unwrap() []error { return []error{e.cause, e.error} }

@@ -15,6 +15,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/backup/destination"
 	"chainmail/internal/disk"
+	"chainmail/internal/errorx"
 	"chainmail/internal/restore"
 	"chainmail/internal/snapshot"
 )
@@ -65,14 +66,14 @@ type job struct {
 // Run saves a snapshot. After an error, the file at o.Path is unchanged.
 func Run(ctx context.Context, c Cluster, o Options) (Result, error) {
 	if destination.IsURL(o.Path) {
-		return Result{}, errorf(ErrOptions, "snapshot save writes only files; to back up into a bucket, see docs/operate/backup.md")
+		return Result{}, errorx.Errorf(ErrOptions, "snapshot save writes only files; to back up into a bucket, see docs/operate/backup.md")
 	}
 	j := &job{Options: o, Cluster: c}
 	if o.Base != "" {
 		j.Base = followLink(o.Base)
 		base, err := snapshot.Open(j.Base)
 		if err != nil {
-			return Result{}, errorf(ErrNoBase, "%w", err)
+			return Result{}, errorx.Errorf(ErrNoBase, "%w", err)
 		}
 		defer base.Close()
 		if err := j.useBase(base); err != nil {
@@ -81,7 +82,7 @@ func Run(ctx context.Context, c Cluster, o Options) (Result, error) {
 	}
 	// An empty file holds no snapshot. disk.Replace refuses anything that is not a regular file.
 	if old, err := os.Stat(o.Path); err == nil && old.Mode().IsRegular() && old.Size() > 0 && !o.Overwrite && o.Stream == nil {
-		return Result{}, errorf(ErrExists, "%s exists, and later snapshots may need it; name another file", o.Path)
+		return Result{}, errorx.Errorf(ErrExists, "%s exists, and later snapshots may need it; name another file", o.Path)
 	}
 	for {
 		result, err := j.save(ctx)
@@ -113,11 +114,11 @@ func followLink(path string) string {
 func (j *job) useBase(base *snapshot.Chain) (err error) {
 	dir, file := filepath.Split(filepath.Clean(j.Path))
 	if old, _ := filepath.Split(filepath.Clean(j.Base)); old != dir && j.Stream == nil {
-		return errorf(ErrOptions, "%s and %s must be in one folder, because a restore needs both", j.Base, j.Path)
+		return errorx.Errorf(ErrOptions, "%s and %s must be in one folder, because a restore needs both", j.Base, j.Path)
 	}
 	j.baseFiles = base.Files()
 	if slices.Contains(j.baseFiles, file) {
-		return errorf(ErrOptions, "%s cannot be replaced, because a restore of the new snapshot needs it; name another file", j.Path)
+		return errorx.Errorf(ErrOptions, "%s cannot be replaced, because a restore of the new snapshot needs it; name another file", j.Path)
 	}
 	j.base, err = base.Index()
 	if err != nil {
@@ -139,10 +140,10 @@ func (j *job) save(ctx context.Context) (Result, error) {
 	case running != 0:
 		defer j.End(context.WithoutCancel(ctx), running)
 	case j.Stream != nil: // it has no name that could warn
-		return Result{}, errorf(ErrNoLeader, "nothing was saved, because there is no leader")
+		return Result{}, errorx.Errorf(ErrNoLeader, "nothing was saved, because there is no leader")
 	default:
 		r.File = j.rescuePath()
-		r.Flaw = errorf(ErrNoLeader, "%s was not saved, because there is no leader; %s has all keys, but after its restore %s",
+		r.Flaw = errorx.Errorf(ErrNoLeader, "%s was not saved, because there is no leader; %s has all keys, but after its restore %s",
 			j.Path, r.File, restore.UncoordinatedRisk)
 	}
 	j.saver.Count = r.Add
@@ -162,7 +163,7 @@ func (j *job) save(ctx context.Context) (Result, error) {
 	case err != nil:
 		return Result{}, err
 	case r.Flaw == nil && index.End.WasRestoring(""):
-		r.Flaw = errorf(ErrRestoring, "%s was saved during a restore, and may have half of it", r.File)
+		r.Flaw = errorx.Errorf(ErrRestoring, "%s was saved during a restore, and may have half of it", r.File)
 	}
 	r.Head = j.saver.Head
 	r.Restoring = index.End.Restoring
@@ -188,18 +189,18 @@ func (j *job) newSaver(ctx context.Context) error {
 		return err
 	}
 	if p.ClusterID == "" {
-		return errorf(ErrNoCluster, "nothing was saved, because the asked member knows no cluster")
+		return errorx.Errorf(ErrNoCluster, "nothing was saved, because the asked member knows no cluster")
 	}
 	types := slices.DeleteFunc(slices.Sorted(maps.Keys(p.Replicas)), func(typ string) bool { return typ == "" })
 	for _, typ := range j.Types {
 		if !slices.Contains(types, typ) && typ != protocol.OutcomeType { // the placement does not list that one
-			return errorf(ErrOptions, "the cluster has no type %q; its types are %s", typ, strings.Join(types, ", "))
+			return errorx.Errorf(ErrOptions, "the cluster has no type %q; its types are %s", typ, strings.Join(types, ", "))
 		}
 	}
 	j.saver, err = snapshot.NewSaver(p, snapshot.SaveOptions{ID: coordinator.NewKey(), Chainmail: j.Chainmail, Only: j.Types,
 		Base: j.base, BaseFile: filepath.Base(j.Base)})
 	if err != nil && !errors.Is(err, snapshot.ErrBaseVersion) {
-		return errorf(ErrOldBinary, "nothing was saved, because %w", err)
+		return errorx.Errorf(ErrOldBinary, "nothing was saved, because %w", err)
 	}
 	return err
 }
