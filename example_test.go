@@ -124,7 +124,7 @@ func Example_backup() {
 
 	node = start() // a new, empty cluster
 	defer node.Close()
-	restored, err := node.Admin().Restore(ctx, tuesday, admin.RestoreOptions{})
+	restored, err := node.Admin().Restore(ctx, tuesday, admin.RestoreOptions{Overwrite: true})
 	fmt.Println(restored.Written, "keys", err)
 	fmt.Println(Book.Ask(ctx, node, "alice", 1))
 	fmt.Println(Book.Ask(ctx, node, "bob", 1))

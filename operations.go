@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strings"
 
 	"chainmail/admin"
 	"chainmail/internal/backup"
@@ -83,13 +84,17 @@ func (o operator) Import(ctx context.Context, typ string, r io.Reader, opt admin
 		spool, err = in.Lines()
 	}
 	if err != nil {
-		return admin.Imported{Notes: notes}, classify(err)
+		return admin.Imported{Notes: notes}, errorx.WithCause(errors.New(importFlags.Replace(err.Error())), classify(err))
 	}
 	defer spool.Close()
 	total, err := x.Run(ctx, spool)
 	total.Notes = notes
 	return total, classify(err)
 }
+
+// importFlags turns the flags in the advice of package rows into options.
+var importFlags = strings.NewReplacer("with --key", "with ImportOptions.KeyColumn", "leave out --key", "leave out ImportOptions.KeyColumn",
+	`"actors import" reads with --csv`, "needs ImportOptions.CSV")
 
 // contextReader ends with its context.
 type contextReader struct {

@@ -119,6 +119,14 @@ func TestAdminImportChecksAllRowsFirst(t *testing.T) {
 				t.Errorf("%s: got %v, want ErrBadInput in line 4", last, err)
 			}
 		}
+		for text, o := range map[string]admin.ImportOptions{
+			"id,Mail\na,b\n": {}, "_key,Mail\na,b\n": {}, "name,Mail\na,b\n": {CSV: true}, guestRows: {KeyColumn: "id"},
+		} {
+			_, err := h.admin.Import(ctx, "guest", strings.NewReader(text), o)
+			if !errors.Is(err, chainmail.ErrBadInput) || !strings.Contains(err.Error(), "ImportOptions.") {
+				t.Errorf("%q with %+v: got %v, want ErrBadInput that names an option", text, o, err)
+			}
+		}
 		canceled, cancel := context.WithCancel(ctx)
 		cancel()
 		_, err := h.admin.Import(canceled, "guest", strings.NewReader(guestRows), admin.ImportOptions{})
@@ -166,7 +174,7 @@ func TestAdminSavesAndRestores(t *testing.T) {
 		wantError(t, "an existing file", err, chainmail.ErrBadInput, fs.ErrExist)
 		for path, o := range map[string]admin.SaveOptions{
 			full: {Base: changes, Overwrite: true}, full + "1": {Base: full + "0"}, full + "2": {Types: []string{"nobody"}},
-			dir: {}, "s3://bucket/x": {},
+			dir: {}, "s3://bucket/x": {}, "": {}, filepath.Join(dir, "missing", "x"): {},
 		} {
 			_, err := h.admin.Save(ctx, path, o)
 			wantError(t, path, err, chainmail.ErrBadInput)
@@ -187,6 +195,7 @@ func TestAdminSavesAndRestores(t *testing.T) {
 			from string
 			admin.RestoreOptions
 		}{{full + "0", admin.RestoreOptions{}}, {guests, admin.RestoreOptions{}}, {t.TempDir(), admin.RestoreOptions{}},
+			{"", admin.RestoreOptions{}},
 			{full, admin.RestoreOptions{Key: "a"}}, {full, admin.RestoreOptions{Type: "counter", Key: "b"}}, {full, admin.RestoreOptions{AsOf: time.Now()}},
 		} {
 			x.Overwrite = true

@@ -2,6 +2,8 @@ package server
 
 import (
 	"errors"
+	"io/fs"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -67,6 +69,7 @@ func (c *cli) openSnapshot(cmd *cobra.Command, arg string) (s *backup.Snapshot, 
 // explainOpenError adds the exit code and the next step to an error about the snapshot or destination arg.
 func explainOpenError(arg string, err error) error {
 	const otherTime = "choose another time with --as-of; see: cluster snapshot list DESTINATION"
+	_, statErr := os.Stat(arg)
 	var hint string
 	switch {
 	case errors.Is(err, backup.ErrAmbiguous):
@@ -84,6 +87,8 @@ func explainOpenError(arg string, err error) error {
 		hint = "name a file in place of the destination, without --as-of; see: cluster snapshot list DESTINATION"
 	case errors.Is(err, disk.ErrScratch):
 		return badInput(err)
+	case errors.Is(statErr, fs.ErrNotExist) && arg != stdio && !backup.IsDestination(arg):
+		hint = "name a snapshot file, or the destination of scheduled backups"
 	case !backup.IsDestination(arg):
 		return badSnapshot(err)
 	case backup.IsUnusable(err):

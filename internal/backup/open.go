@@ -40,6 +40,9 @@ type Snapshot struct {
 //
 // The errors of the choice are declared in choice.go. See also IsUnusable and disk.ErrScratch.
 func Open(ctx context.Context, from string, o OpenOptions) (*Snapshot, error) {
+	if from == "" {
+		return nil, fmt.Errorf("%w: it is empty", ErrLocation)
+	}
 	s := &Snapshot{Path: from}
 	open := s.openFile
 	if IsDestination(from) {
