@@ -126,7 +126,8 @@ type Admin interface {
 	// idempotency key.
 	//
 	// A whole snapshot in a new cluster continues its messages and workflows. After any other restore, those
-	// that could take effect twice wait for an operator, and the result counts them.
+	// that could take effect twice wait for an operator, and the result counts them. After the loss of a cluster,
+	// name its directory in the destination, and set Overwrite for the keys that the program creates at its start.
 	//
 	// Nothing has changed if the error matches ErrBadInput, or ErrRefused, which asks to end an upgrade first.
 	// After ErrInterrupted, delivery stays paused until the same restore succeeds. With ErrIncomplete or ErrFlawed,

@@ -62,7 +62,7 @@ var codes = map[string]codeInfo{
 	"duplicate":       {http.StatusConflict, "Another key has this value of a unique index", "choose another value"},
 	"stale":           {http.StatusConflict, "Placement has another version", "cluster change plan"},
 	"change-running":  {http.StatusConflict, "Another change is running", "cluster change watch"},
-	"compacted":       {http.StatusGone, "History is compacted", "take an offset from: cluster topic show"},
+	"compacted":       {http.StatusGone, "History is compacted", "continue at the offset that is named, or else at one from: cluster topic show"},
 	"cluster-version": {http.StatusConflict, "A member's program does not support the cluster version", "cluster upgrade status"},
 	"warning": {http.StatusConflict, "Change has a warning that is not accepted",
 		"correct that, or accept the warning by its name; to see all: cluster change plan"},
