@@ -68,13 +68,20 @@ func errUndone(position, from uint64) error {
 		"continue at %[1]d to get those that were published since", from, position-1)
 }
 
+// blindGap is the least width of a gap if nothing tells how many events were undone. The clock adds up to as much, so
+// that two restores of one snapshot differ.
+const blindGap = 1 << 36
+
 // bounds describes the partition without its subscribers. If it may have gone back since its last event, it ends with
 // an open gap.
 func (p *partition) bounds() PartitionInfo {
 	h := &p.Head
 	info := PartitionInfo{First: h.First, Next: h.Next, Bytes: h.Bytes, Gaps: h.Gaps}
 	if history, floor := p.turn.History(); history != h.History && history != 0 {
-		info.Gaps = append(slices.Clip(h.Gaps), Gap{From: h.Next, To: max(floor, h.Next+1)})
+		if floor <= h.Next { // the clock is behind that of an earlier gap, so it does not bound the undone offsets
+			floor = h.Next + blindGap + floor%blindGap
+		}
+		info.Gaps = append(slices.Clip(h.Gaps), Gap{From: h.Next, To: floor})
 	}
 	return info
 }

@@ -132,6 +132,28 @@ func TestReaderIsToldOfRestore(t *testing.T) {
 	}
 }
 
+// The saved offsets follow an earlier gap, so they are above the time of the new cluster.
+func TestReaderIsToldOfRestoreWithLateClock(t *testing.T) {
+	log := topic.New[item]("log", topic.Options{Partitions: 1})
+	bubble(t, single(log), func(t *testing.T, c cluster) {
+		publish(t, log, c, 0, 1, 0)
+		first := save(t, c)
+		publish(t, log, c, 1, 1, 0)
+		c.Skip(time.Hour)
+		first.restore(t, c, overwrite)
+		publish(t, log, c, 2, 1, 0)
+		second := save(t, c)
+		publish(t, log, c, 3, 2, 0)
+		undone := must(log.Describe(t.Context(), c)).End()
+
+		c = chainmailtest.New(t, single(log))
+		second.restore(t, c, overwrite)
+		publish(t, log, c, 5, 3, 0)
+		_, err := numbers(t, log.Read, c, undone)
+		wantError(t, err, rpc.ErrCompacted)
+	})
+}
+
 // A restore that leaves a partition as it is leaves no gap, and a repeated one finds its own result.
 func TestRestoreOfSameStateChangesNothing(t *testing.T) {
 	log := topic.New[item]("log", topic.Options{Partitions: 1})
