@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
@@ -14,6 +15,7 @@ import (
 	"chainmail/internal/raw"
 	"chainmail/internal/restore"
 	"chainmail/internal/test/restoretest"
+	"chainmail/topic"
 )
 
 const day = 24 * time.Hour
@@ -167,5 +169,35 @@ func TestMarkOutlastsTheBackups(t *testing.T) {
 		wantMark(1000*day, true)
 		keep(0)
 		wantMark(366*day, false)
+	})
+}
+
+func TestErasureIgnoresRestoredTopicWithoutProgram(t *testing.T) {
+	var saved []raw.SavedKey
+	news := topic.New[string]("news", topic.Options{Partitions: 1})
+	withPeople(t, (&program{with: []actor.Registered{news}}).options(1), func(s *people) {
+		s.check(news.PublishBatch(s.ctx(), s.client, []topic.Record[string]{{Key: ada.Name, Value: "text"}}))
+		saved = s.snapshot()
+	})
+	withPeople(t, chainmailtest.Options{Members: 1}, func(s *people) {
+		s.runRestore(saved, restore.Options{})
+		s.erase()
+	})
+}
+
+// Restores of 0.6.1 have written segments that their partition no longer lists.
+func TestErasureDropsUnlistedSegments(t *testing.T) {
+	withPeople(t, chainmailtest.Options{Members: 1}, func(s *people) {
+		s.fill(ada.Name, "SECRET")
+		s.Skip(0)
+		saved := s.snapshot()
+		i := slices.IndexFunc(saved, func(k raw.SavedKey) bool { return k.Pages["Batches"] != nil })
+		must(restoretest.Key(s.ctx(), s.Any(), "changes", "0/77", saved[i].Pages, false))
+		s.runRestore(saved, restore.Options{})
+		s.erase()
+		s.wantPlaces("SECRET")
+		if got := s.events(ada.Name)["omitted"]; got == 0 {
+			t.Error("got no event, want those of the listed segments")
+		}
 	})
 }

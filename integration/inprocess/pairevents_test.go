@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,7 +16,9 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/member"
+	"chainmail/internal/raw"
 	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
@@ -370,6 +373,26 @@ var lossPairs = map[string]func(*pair, string){
 		p.wantError("a repeat after the second erasure", err, rpc.ErrKeyReused)
 		p.wantSum(key, -1)
 		p.want("the highest sum in the feed", slices.Max(p.changes(key)), -1)
+	},
+	"segment": func(p *pair, _ string) {
+		var key string
+		for i := 0; key == ""; i++ { // the key goes back, and its segment does not
+			k := protocol.Key{Type: "card", Name: fmt.Sprint(p.name, i)}
+			if slices.Equal(p.replicas(k), p.lossReplicas()) && !slices.Equal(p.replicas(logs.SegmentKey(k, "Notes", 0)), p.lossReplicas()) {
+				key = k.Name
+			}
+		}
+		segments := func() int {
+			q := raw.ListQuery{Type: "card" + protocol.SegmentSuffix, Prefix: logs.SegmentPrefix(key), Limit: 9}
+			return len(must(member.Of(p.Any()).List(p.ctx, q)).Items)
+		}
+		p.write(key, edit{Note: "a"})
+		p.next()
+		p.write(key, edit{Note: strings.Repeat("x", 40_000)})
+		p.next()
+		p.want("the segments after the loss", segments(), 1)
+		p.erase(key)
+		p.want("the segments after the erasure", segments(), 0)
 	},
 }
 

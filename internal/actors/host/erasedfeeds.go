@@ -13,6 +13,7 @@ import (
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/logs"
 	"chainmail/internal/actors/messages"
+	"chainmail/internal/upgrade"
 )
 
 // This file keeps the states of erased keys out of change feeds. A key's owner can tell only the feeds of its own
@@ -20,6 +21,9 @@ import (
 
 // ErrNeedsOperator means that an erasure cannot reach a type, because no member has it any more.
 var ErrNeedsOperator = errors.New("the erasure needs an operator")
+
+// listedSegments is the number of a topic's keys, or of a log's segments, that one request lists.
+const listedSegments = 64
 
 func (x erasure) hasTold(feed string) bool {
 	return slices.ContainsFunc(x.partitions, func(k protocol.Key) bool { return k.Type == feed })
@@ -40,6 +44,7 @@ func (x *erasure) tell(feeds []*Feed, key protocol.Key) (all []messages.Message)
 // if there is none. An error always comes with a description.
 func (h *Host) awaitedFeed(ctx context.Context, key protocol.Key, x erasure) (string, error) {
 	p := h.placement()
+	delivery := p.Delivery.View()
 	for _, typ := range slices.Sorted(maps.Keys(p.Replicas)) {
 		source := p.SourceOf(typ)
 		if source != "" && source != key.Type || p.Count(typ) == membership.Pinned {
@@ -51,6 +56,8 @@ func (h *Host) awaitedFeed(ctx context.Context, key protocol.Key, x erasure) (st
 			continue
 		}
 		switch hasEvents, err := h.hasEvents(ctx, typ); {
+		case delivery.IsPaused(typ, ""): // it may bring events, and has listed the marks already
+			return "the end of a restore, or: cluster messages resume", nil
 		case err != nil:
 			return "a list of the keys of " + typ, err
 		case hasEvents && isAbandoned:
@@ -68,18 +75,22 @@ func (h *Host) awaitedFeed(ctx context.Context, key protocol.Key, x erasure) (st
 	return "", nil
 }
 
-// hasEvents reports whether a type has stored keys, and these are partitions or segments.
+// hasEvents reports whether the stored keys of a type have the events of a change feed.
 func (h *Host) hasEvents(ctx context.Context, typ string) (bool, error) {
-	// The first partitions may have only subscribers. But one page must do for a type that may be no topic at all.
-	for q := (calls.ListQuery{Type: typ, Limit: 64}); ; {
+	isFeed := h.placement().SourceOf(typ) != ""
+	for q := (calls.ListQuery{Type: typ, Limit: listedSegments}); ; {
 		page, err := h.cfg.Member.Scan(ctx, q)
+		// The first partitions may have only subscribers. But one page must do for a type that may be no topic at all.
+		isTopic := isFeed
 		for _, x := range page.Items {
-			if logs.IsOfTopic(protocol.Key{Type: typ, Name: x.Key}, x.Pages) {
-				return true, nil
+			k := protocol.Key{Type: typ, Name: x.Key}
+			isTopic = isTopic || logs.IsOfTopic(k, x.Pages)
+			if hasEvents, areChanges := logs.HasEvents(k, x.Pages); hasEvents {
+				return isFeed || areChanges, nil
 			}
 			q.After = x.Key
 		}
-		if err != nil || !page.More || h.placement().SourceOf(typ) == "" {
+		if err != nil || !page.More || !isTopic {
 			return false, err
 		}
 	}
@@ -95,4 +106,51 @@ func (h *Host) isErasingEvents(ctx context.Context, partition, key protocol.Key)
 		return false, fmt.Errorf("ask feed %s: %w", partition.Type, err)
 	}
 	return kinds.ParseBool(answer.Body)
+}
+
+// dropOrphans drops the segments that no sweep reaches, because a declared loss, or a restore before
+// upgrade.ListedSegments, has left them unlisted.
+func (h *Host) dropOrphans(key protocol.Key, partitions []protocol.Key) error {
+	p := h.placement()
+	if _, hasLogs := p.Replicas[key.Type+protocol.SegmentSuffix]; hasLogs && p.LostAt() != 0 {
+		if err := h.dropUnlisted(key.Type+protocol.SegmentSuffix, logs.SegmentPrefix(key.Name)); err != nil {
+			return err
+		}
+	}
+	setBackAt := max(p.LostAt(), p.Delivery.Resumed)
+	if setBackAt == 0 || p.Cluster() < upgrade.ListedSegments {
+		return nil
+	}
+	for _, k := range partitions {
+		// This reads the whole partition, so the erasures of a member share it until the next loss or restore.
+		_, err, _ := h.orphanSearches.Do(k.Type+"/"+k.Name, func() (any, error) {
+			if at, _ := h.searchedAt.Load(k); at == setBackAt || !h.cfg.Caller.Known(k.Type) {
+				return nil, nil
+			}
+			err := h.dropUnlisted(k.Type, k.Name+"/")
+			if err == nil {
+				h.searchedAt.Store(k, setBackAt)
+			}
+			return nil, err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// dropUnlisted sends a drop to each segment whose name has a prefix. Those that their owner lists ignore it.
+func (h *Host) dropUnlisted(typ, prefix string) error {
+	for q := (calls.ListQuery{Type: typ, Prefix: prefix, Limit: listedSegments}); ; {
+		page, err := h.cfg.Member.Scan(h.ctx, q)
+		var drops []protocol.Request
+		for _, x := range page.Items {
+			drops = append(drops, protocol.Request{Key: protocol.Key{Type: typ, Name: x.Key}, Method: logs.DropMethod})
+			q.After = x.Key
+		}
+		if err := errors.Join(err, h.askAll(drops)); err != nil || !page.More {
+			return err
+		}
+	}
 }

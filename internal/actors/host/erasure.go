@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +24,8 @@ import (
 //  1. Erase the outcomes in records; see package dedup.
 //  2. Wait for the durable messages that drop segments, release unique values and tell change feeds.
 //  3. Wait until no feed is missed, and all have rewritten their segments; see erasedfeeds.go.
-//  4. Remove the page.
+//  4. Drop the segments that no log or partition lists.
+//  5. Remove the page.
 //
 // Each step may be repeated, also by an earlier owner at the same time. So any error just ends the attempt.
 //
@@ -149,7 +151,7 @@ func (h *Host) runErasure(e *protocol.Execute) *protocol.Executed {
 
 // isOfErasure reports whether step 2 waits for a message.
 func isOfErasure(m *messages.Message) bool {
-	return m.Method == EraseEventsMethod || m.Method == releaseMethod || logs.IsDrop(m.Method)
+	return m.Method == EraseEventsMethod || m.Method == releaseMethod || m.Method == logs.DropMethod
 }
 
 // awaitedReceiver returns the type of a key that still lacks a message of step 2, or "". A dead letter counts too.
@@ -260,7 +262,7 @@ func (h *Host) ErasureWaitsFor(ctx context.Context, key protocol.Key) (string, e
 	if !errors.Is(err, ErrNeedsOperator) { // the text says who has not answered
 		err = nil
 	}
-	return waitsFor, err
+	return cmp.Or(waitsFor, "the segments of its change feeds"), err
 }
 
 // resumeErasure starts an attempt to complete the erasure of e's key, if it has one that does not sleep.
@@ -311,6 +313,9 @@ func (h *Host) completeErasure(key protocol.Key) error {
 		return nil
 	}
 	if waitsFor, err := h.awaitedFeed(h.ctx, key, r.erasure); waitsFor != "" {
+		return err
+	}
+	if err := h.dropOrphans(key, r.partitions); err != nil {
 		return err
 	}
 	return finish(lastStep)

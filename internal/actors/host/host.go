@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/sync/singleflight"
 	"golang.org/x/time/rate"
 
 	"chainmail/engine/protocol"
@@ -57,6 +58,9 @@ type Host struct {
 	recordWrites *semaphore.Weighted // see maxRecordWrites
 	erasures     *semaphore.Weighted // see maxErasures
 	erasing      sync.Map            // the keys for which resumeErasure has started an attempt
+
+	orphanSearches singleflight.Group // see dropOrphans
+	searchedAt     sync.Map           // by partition: the placement version of the last loss or restore before its search
 
 	process atomic.Uint64 // see messages.Env.Process
 	lastJob atomic.Uint64

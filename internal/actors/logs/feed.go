@@ -52,13 +52,29 @@ func omitStates(b *Batch, isErased func(offset uint64, c *change) bool) (hasChan
 // RedactSavedEvents removes the states of erased events from the saved pages of a change feed's partition or segment.
 // It leaves the pages of any other key as they are, and so those that it cannot decode.
 func RedactSavedEvents(k protocol.Key, pages map[string][]byte, isErased func(key string, state map[string][]byte) bool) {
+	rewriteSaved(k, pages, func(b *Batch) (bool, error) {
+		return omitStates(b, func(_ uint64, c *change) bool { return isErased(c.Key, c.Value.State) })
+	})
+}
+
+// HasEvents reports whether the pages of a key have events of a topic, and whether those are of a change feed.
+func HasEvents(k protocol.Key, pages map[string][]byte) (hasEvents, areChanges bool) {
+	rewriteSaved(k, pages, func(b *Batch) (bool, error) {
+		var changes []change
+		err := codec.CBOR.Unmarshal(b.Records, &changes)
+		hasEvents = hasEvents || err != nil || len(changes) > 0
+		areChanges = areChanges || err == nil && len(changes) > 0 && changes[0].Value.Stamp != ""
+		return false, nil
+	})
+	return hasEvents, areChanges
+}
+
+// rewriteSaved is like segment.rewrite, in place, for the pages of a topic's partition or segment.
+func rewriteSaved(k protocol.Key, pages map[string][]byte, f func(*Batch) (bool, error)) {
 	if !IsOfTopic(k, pages) {
 		return
 	}
-	redact := func(b *Batch) (bool, error) {
-		return omitStates(b, func(_ uint64, c *change) bool { return isErased(c.Key, c.Value.State) })
-	}
-	rewritten, _ := openSegment(protocol.PagesFrom(pages)).rewrite(redact)
+	rewritten, _ := openSegment(protocol.PagesFrom(pages)).rewrite(f)
 	for _, ch := range rewritten {
 		pages[ch.Name] = ch.Data
 	}
@@ -67,7 +83,7 @@ func RedactSavedEvents(k protocol.Key, pages map[string][]byte, isErased func(ke
 		if !strings.HasPrefix(name, tailPrefix) || decode(data, &b) != nil {
 			continue
 		}
-		if hasChanged, _ := redact(&b); hasChanged {
+		if hasChanged, _ := f(&b); hasChanged {
 			pages[name] = encode(&b) // Log.Stored corrects the size of the tail
 		}
 	}

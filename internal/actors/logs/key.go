@@ -18,7 +18,7 @@ import (
 // reply to a durable message has the method of that message.
 const (
 	storeMethod  = "@log.store"                // body: the generation, the first offset, 1 for a new segment, and the batches
-	dropMethod   = "@log.drop"                 // body and answer: a sweep
+	DropMethod   = "@log.drop"                 // body and answer: a sweep
 	redactMethod = "@log.redact"               // body and answer: a sweep
 	listsMethod  = protocol.ListsSegmentMethod // body: the name of a segment; answer: a listing
 	// OwnReadMethod is protocol.ReadSegmentMethod for the key's own handlers. It bypasses interceptors.
@@ -27,9 +27,6 @@ const (
 
 // IsMethod reports whether RunKey or RunSegment runs a method.
 func IsMethod(method string) bool { return strings.HasPrefix(method, protocol.ReadLogMethod) }
-
-// IsDrop reports whether a durable message with the given method removes segments.
-func IsDrop(method string) bool { return method == dropMethod }
 
 // listing is what a key expects of one of its segments. Its Generation is 0 if the key does not need it.
 type listing struct {
@@ -173,7 +170,7 @@ func (w *write) keepOnlyDrops(restored []protocol.Change) {
 		if _, isReplaced := w.changed[p.Name]; !isReplaced && isOfLog(m.Method) {
 			w.changes = append(w.changes, protocol.Change{Name: p.Name, Delete: true})
 		}
-		if isOfLog(m.Method) && (m.Method == dropMethod || m.Method == TopicDropMethod) {
+		if isOfLog(m.Method) && (m.Method == DropMethod || m.Method == TopicDropMethod) {
 			w.messages = append(w.messages, m)
 		}
 	}
@@ -245,9 +242,9 @@ func (w *write) handleReply(m *messages.Message) error {
 		return err
 	}
 	switch {
-	case m.Method == dropMethod && n > s.Last:
-		w.sendSweep(dropMethod, field, n-1, s)
-	case m.Method == dropMethod || s.Generation != f.Generation:
+	case m.Method == DropMethod && n > s.Last:
+		w.sendSweep(DropMethod, field, n-1, s)
+	case m.Method == DropMethod || s.Generation != f.Generation:
 		// The drop has ended, or the segments that follow are those of another log.
 	case !w.continueRedactions(f, s.redactions(), n):
 		// Maintain finds the changed head, and starts the next sweep.

@@ -2,11 +2,13 @@ package logs
 
 import (
 	"encoding/binary"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/binenc"
 )
@@ -49,7 +51,7 @@ func isTopicMessage(method string) bool {
 // IsForTopicSegment reports whether RunSegment runs a request to a topic, other than a restore or a delete.
 func IsForTopicSegment(q *protocol.Request) bool {
 	isRead := q.Method == TopicReadMethod || q.Method == TopicOwnReadMethod
-	return IsTopicSegment(q.Key.Name) && (isRead || isTopicMessage(q.Method) || q.Method == dropMethod)
+	return IsTopicSegment(q.Key.Name) && (isRead || isTopicMessage(q.Method) || q.Method == DropMethod)
 }
 
 // IsTopicSegment reports whether the name of a topic's key is that of a segment, such as "3/7".
@@ -79,16 +81,27 @@ func IsOfTopic(k protocol.Key, pages map[string][]byte) bool {
 	return isSegment || isPartition(k, pages[headPage])
 }
 
+// IsUnusedPartition reports whether the key of e, which is a topic's, is a partition that has had no event.
+func IsUnusedPartition(e *protocol.Execute) bool {
+	f := openPartition(newWrite(e, nil))
+	return isNumber(e.Key.Name) && f.err == nil && f.Next == 0
+}
+
 func isPartition(k protocol.Key, head []byte) bool {
 	var fields struct{ SealTag *string }
-	return isNumber(k.Name) && decode(head, &fields) == nil && fields.SealTag != nil
+	return isNumber(k.Name) && decodeHead(head, &fields) == nil && fields.SealTag != nil
+}
+
+// decodeHead decodes the page of a partition's head. Like any field of a state, that may have an annotation.
+func decodeHead(page []byte, v any) error {
+	return decode(codec.PageOf(codec.CBOR, reflect.TypeFor[Head]()).WithoutAnnotation(page), v)
 }
 
 // openPartition returns the log of a partition, only to be read.
 func openPartition(pages Pages) *Field {
 	f := &Field{name: PartitionField, pages: pages}
 	if data, exists := pages.Page(headPage); exists {
-		f.err = decode(data, &f.head.Head)
+		f.err = decodeHead(data, &f.head.Head)
 	}
 	f.Log = Log{Head: &f.head.Head, Segments: openList[Segment](f, segmentsPrefix), Tail: openList[Batch](f, tailPrefix)}
 	return f

@@ -84,10 +84,10 @@ func RunSegment(e *protocol.Execute, m *messages.Message, a Asker) (x *protocol.
 		x.Changes = s.store(m)
 	case protocol.TopicStoreMethod:
 		x.Changes = []protocol.Change{{Name: batchesPage, Data: encode(e.Body)}}
-	case dropMethod, TopicDropMethod:
+	case DropMethod, TopicDropMethod:
 		x.Body = e.Body
 		x.Changes = []protocol.Change{{Delete: true}}
-		if e.Method == dropMethod || e.Cluster >= upgrade.ListedSegments {
+		if e.Method == DropMethod || e.Cluster >= upgrade.ListedSegments {
 			x.Changes, err = s.drop(e.Key, a)
 		}
 	case protocol.DeleteMethod: // for one that a declared loss has left behind

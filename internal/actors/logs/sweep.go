@@ -31,10 +31,10 @@ func (w *write) dropUnlisted(before, after *Field) {
 		if before.SealTag != "" && r[0] < r[1] && r[1] == next {
 			// The store may be waiting for disk space, which only the drops of the other segments can free.
 			r[1]--
-			w.sendSweep(dropMethod, before.name, r[1], sweep{Last: r[1]})
+			w.sendSweep(DropMethod, before.name, r[1], sweep{Last: r[1]})
 		}
 		if r[0] < r[1] {
-			w.sendSweep(dropMethod, before.name, r[1]-1, sweep{Last: r[0]})
+			w.sendSweep(DropMethod, before.name, r[1]-1, sweep{Last: r[0]})
 		}
 	}
 }
