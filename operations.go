@@ -127,7 +127,7 @@ func classify(err error) error {
 		return errorx.WithCause(err, ErrIncomplete)
 	case has[*restore.FlawError](err):
 		return errorx.WithCause(err, ErrFlawed)
-	case has[*restore.VersionError](err), has[*restore.OldMembersError](err):
+	case has[*restore.VersionError](err), has[*restore.RefusedError](err):
 		return errorx.WithCause(err, ErrRefused)
 	case has[*textio.Error](err), has[*restore.ReadError](err), has[*disk.NameError](err), backup.IsUnusable(err),
 		slices.ContainsFunc(badInputs, func(bad error) bool { return errors.Is(err, bad) }):

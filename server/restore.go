@@ -130,6 +130,7 @@ func restoreTable(w io.Writer, r restored, o restore.Options) {
 	count(r.Erased, "erased key", "erased keys", would+"skipped")
 	count(r.Feeds, "partition of a change feed", "partitions of change feeds", "with later events "+would+"skipped")
 	count(r.DeadLetters, "dead letter", "dead letters", would+"made of saved messages and reminders")
+	count(r.SkippedTicks, "reminder that repeats", "reminders that repeat", would+"moved to the next tick")
 	count(r.PausedRuns, "run", "runs", would+"paused")
 	count(len(r.AbandonedTypes), "type", "types", would+"restored as abandoned: "+oneLine(strings.Join(r.AbandonedTypes, ", ")))
 }
@@ -137,8 +138,9 @@ func restoreTable(w io.Writer, r restored, o restore.Options) {
 // sayWhatWaits names the commands for the work that a restore leaves to the operator.
 func (c *cli) sayWhatWaits(r restore.Result) {
 	if r.DeadLetters > 0 {
-		c.say("the held messages may have run since the snapshot; see: cluster messages list --dead\n" +
-			"then for each, run: cluster messages retry TYPE KEY ID, or: cluster messages discard TYPE KEY ID")
+		c.say("the dead letters may have run since the snapshot; see: cluster messages list --dead\n" +
+			"if one has not run, or the restore has set its receiver back too, run: cluster messages retry TYPE KEY ID\n" +
+			"if its receiver still has its effect, run: cluster messages discard TYPE KEY ID")
 	}
 	if r.PausedRuns > 0 {
 		c.say("the paused runs may have gone on since the snapshot; see: cluster workflow list --status paused\n" +
@@ -173,7 +175,9 @@ func (c *cli) restoreSnapshot(ctx context.Context, in *snapshot.Chain, file stri
 
 // restoreError adds the exit code and the next step to an error of restore.Run.
 func restoreError(err error, file string, r restore.Result, o restore.Options) error {
-	switch {
+	switch refusal, isRefused := errors.AsType[*restore.RefusedError](err); {
+	case isRefused:
+		return fail(exitFailed, refusal.Remedy, "%w", err)
 	case errors.As(err, new(*restore.InterruptedError)):
 		hint := afterProxyHint(err, repeatHint(o))
 		p, isProblem := errors.AsType[*api.Problem](err)
@@ -187,10 +191,8 @@ func restoreError(err error, file string, r restore.Result, o restore.Options) e
 		return fail(exitFailed, hint, "%w", err)
 	case errors.As(err, new(*restore.ReadError)):
 		return badSnapshot(err)
-	case errors.As(err, new(*restore.OldMembersError)):
-		return fail(exitFailed, "upgrade these members; you need not finalize", "%w", err)
 	case errors.Is(err, restore.ErrNotInSnapshot):
-		return fail(exitUsage, "check the name; a key that was deleted is only in earlier snapshots, which --as-of chooses",
+		return fail(exitUsage, "check the name; a key that was deleted is only in earlier snapshots",
 			"%s does not have %s", file, strings.TrimSuffix(o.Type+"/"+o.Key, "/"))
 	}
 	return api.RestoreProblem(err)

@@ -201,3 +201,14 @@ func TestErasureDropsUnlistedSegments(t *testing.T) {
 		}
 	})
 }
+
+func TestMarkIsNotCountedAsKey(t *testing.T) {
+	withPeople(t, chainmailtest.Options{Members: 1}, func(s *people) {
+		s.erase()
+		saved := slices.DeleteFunc(s.snapshot(), func(k raw.SavedKey) bool { return k.Type != ada.Type })
+		summary := must(restore.Verify(must(restoretest.Chain(s.Any(), saved)), func(int) {}))
+		if r := s.runRestore(saved, restore.Options{}); r.Written+r.Same+summary.Types[0].Keys != 0 {
+			t.Errorf("got %+v and %+v, want no key", r, summary.Types)
+		}
+	})
+}

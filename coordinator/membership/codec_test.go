@@ -71,7 +71,7 @@ func samples() map[string]membership.Command {
 		"restore": {At: 18, Delivery: &membership.DeliveryCommand{EndRestore: "q",
 			BeginRestore: &membership.RunningRestore{ID: "r", Types: []string{"account"}, Key: "ada", Began: 18}}},
 		"restore-types": {At: 19, Delivery: &membership.DeliveryCommand{
-			BeginRestore: &membership.RunningRestore{ID: "r", Continues: true, NewTypes: map[string]int{"cart": 5}}}},
+			BeginRestore: &membership.RunningRestore{ID: "r", Continues: "s", NewTypes: map[string]int{"cart": 5}}}},
 		"upgrade": {At: 15, Upgrade: &membership.Upgrade{To: 2}},
 	}
 }
@@ -121,10 +121,11 @@ func samplePlacement() *membership.Placement {
 			Retired: []membership.Field{{Of: membership.OfMessage + "pay", Path: "Note", Kind: "string"}}}},
 		Schemas: map[string]int{"account": 1},
 		Delivery: membership.Delivery{Paused: true, Resumed: 4, ImportsUntil: 5, RaisedFrom: 2, RaisedTo: 4, BackupRetention: 6,
+			Origins: []string{"c0"},
 			Adopted: 18, Restored: 3,
 			Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}},
 			Restores: []membership.RunningRestore{{ID: "r", Types: []string{"account"}, Key: "ada", Began: 18,
-				Continues: true, IsForeign: true, NewTypes: map[string]int{"cart": 5}}}}}
+				Continues: "s", IsForeign: true, Origins: []string{"c0"}, NewTypes: map[string]int{"cart": 5}}}}}
 }
 
 // golden compares data with a file in testdata. With -update, it writes the file if there is none.

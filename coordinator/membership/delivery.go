@@ -30,6 +30,9 @@ type Delivery struct {
 	// Adopted is when the last restore of another cluster's snapshot began, as Unix time in milliseconds. That cluster
 	// may have issued offsets in any partition of a topic, also in one that the snapshot lacks.
 	Adopted int64 `json:"adopted,omitempty" since:"5"`
+	// Origins has the IDs of the other clusters whose keys restores have brought here, also by way of a third one, oldest
+	// first. Saved work may have run in any of them.
+	Origins []string `json:"origins,omitempty" since:"5"`
 	// Restored is like Resumed, but leaves out the pauses of operators.
 	Restored uint64 `json:"restored,omitempty" since:"5"`
 }

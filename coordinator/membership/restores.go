@@ -17,14 +17,19 @@ type RunningRestore struct {
 	Key   string   `json:"key,omitempty" since:"4"`   // of the only type; "" stands for all
 	Began int64    `json:"began,omitempty" since:"4"` // Unix time in milliseconds
 
-	// Continues is set if the saved work goes on by itself after the restore; see Delivery.AwaitsRestore.
-	Continues bool `json:"continues,omitempty" since:"5"`
+	// Continues is the ID of the snapshot if its saved work goes on by itself after the restore, or else "".
+	Continues string `json:"continues,omitempty" since:"5"`
 	// NewTypes has the saved types that the cluster must register, with their replica counts as in Type. They are
 	// abandoned until a member has them. Only the command has this field.
 	NewTypes map[string]int `json:"new_types,omitempty" since:"5"`
 	// IsForeign reports that the snapshot is of another cluster; see Delivery.Adopted.
 	IsForeign bool `json:"foreign,omitempty" since:"5"`
+	// Origins is added to Delivery.Origins. Only the command has this field.
+	Origins []string `json:"origins,omitempty" since:"5"`
 }
+
+// maxOrigins bounds Delivery.Origins.
+const maxOrigins = 64
 
 // maxRestores bounds the size of the placement, and the search that each delivery makes.
 const maxRestores = 256
@@ -58,7 +63,19 @@ func (d *Delivery) HasPause() bool { return d.Paused || len(d.Restores) > 0 }
 
 // AwaitsRestore reports whether a new cluster is being restored from a whole snapshot.
 func (d *Delivery) AwaitsRestore() bool {
-	return slices.ContainsFunc(d.Restores, func(r RunningRestore) bool { return r.Continues })
+	return slices.ContainsFunc(d.Restores, func(r RunningRestore) bool { return r.Continues != "" })
+}
+
+// IsNew reports whether no restored work can have run in the cluster. Once a pause has ended, any may have, unless the
+// pause of the first whole restore still holds it back.
+func (d *Delivery) IsNew() bool { return d.Resumed == 0 || d.AwaitsRestore() }
+
+// MixesSnapshots reports whether r would end the pause of a new cluster that has some keys of another snapshot. Their
+// work would go on, although r may bring its effects.
+func (d *Delivery) MixesSnapshots(r RunningRestore) bool {
+	return slices.ContainsFunc(d.Restores, func(o RunningRestore) bool {
+		return o.Continues != "" && o.Continues != r.Continues && o.HasSameKeys(r)
+	})
 }
 
 // beginRestore adds the pause of a restore. It replaces one for the same keys, so that the repeat of an
@@ -73,6 +90,10 @@ func (p *draft) beginRestore(r RunningRestore, at int64) Result {
 		return invalid("the restore of a key names %d types; name one", len(r.Types))
 	case len(others) >= maxRestores:
 		return invalid("%d restores are running or were interrupted; finish some first", len(others))
+	case len(r.Continues) > maxRunningID || slices.ContainsFunc(r.Origins, func(id string) bool { return len(id) > maxRunningID }):
+		return invalid("the ID of a snapshot or of its cluster has more than %d bytes", maxRunningID)
+	case r.Continues != "" && !d.IsNew() || d.MixesSnapshots(r): // it was planned with an older placement
+		return invalid("another restore or pause has come first, so the cluster is no longer new")
 	case len(r.NewTypes) > maxTypes:
 		return invalid("a restore registers %d types; at most %d are allowed", len(r.NewTypes), maxTypes)
 	}
@@ -86,6 +107,12 @@ func (p *draft) beginRestore(r RunningRestore, at int64) Result {
 	}
 	p.declareTypes(types) // each command for delivery raises the version
 	r.NewTypes = nil
+	for _, id := range r.Origins {
+		if id != p.ClusterID && !slices.Contains(d.Origins, id) {
+			d.Origins = append(slices.Clip(d.Origins[max(len(d.Origins)+1-maxOrigins, 0):]), id)
+		}
+	}
+	r.Origins = nil
 	if r.IsForeign {
 		d.Adopted = max(at, d.Adopted+1)
 	}

@@ -90,7 +90,7 @@ type Method struct {
 	IsUncounted      bool      // while queued, it does not count against the size of the mailbox
 	HasCommittedBody bool      // its sender cannot make it smaller, so its own size never refuses it
 	CarriesWholeKey  bool      // its body may have MaxKeyBytes
-	MayExceedState   bool      // what it adds moves on to other keys, so the limit of a state does not refuse it
+	MayExceedState   bool      // what it adds moves on to other keys, or was stored before, so the limit of a state does not refuse it
 	FreesMemory      bool      // it is accepted even if the member is short of memory
 
 	// What runs it.
@@ -128,7 +128,7 @@ var internalMethods = map[string]Method{
 	IdleMethod:    {IsUncounted: true, ReadsLocally: true},
 	DueMethod:     {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredWork: true},
 	StampMethod:   {},
-	RestoreMethod: {IsForRecords: true, IsForAbandoned: true, HasCommittedBody: true, CarriesWholeKey: true},
+	RestoreMethod: {IsForRecords: true, IsForAbandoned: true, HasCommittedBody: true, CarriesWholeKey: true, MayExceedState: true},
 	DeleteMethod:  {BypassesActor: true, FreesMemory: true, IsForAbandoned: true},
 	EraseMethod:   {BypassesActor: true, FreesMemory: true, IsForAbandoned: true},
 	ErasureMethod: {BypassesActor: true, IsForAbandoned: true},

@@ -17,6 +17,7 @@ import (
 	"chainmail/internal/actors/schema"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/restore"
 	"chainmail/internal/scan"
 	"chainmail/internal/transfer"
 )
@@ -29,6 +30,7 @@ type actorHandlers struct {
 	long  *longRequests
 
 	logEvents logEvents
+	marks     restore.MarkCache
 }
 
 // ask serves an HTTP request that calls a method of an actor, and replies with the answer.

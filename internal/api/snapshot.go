@@ -168,7 +168,9 @@ func RestoreProblem(err error) error {
 }
 
 func (h *actorHandlers) restorer() restore.Member {
-	return restore.OnMember(member.Of(h.node), h.node.Admin().Limits().Queued)
+	m := restore.OnMember(member.Of(h.node), h.node.Admin().Limits().Queued)
+	m.Marks = &h.marks
+	return m
 }
 
 func (h *actorHandlers) beginRestore(ctx context.Context, _ *http.Request, q membership.RunningRestore) (struct{}, error) {
@@ -197,10 +199,10 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 	}
 	out, err := h.restorer().WritePrepared(ctx, b, calls.Of(h.node), call)
 	// Only with Overwrite could a repeat replace what callers have written meanwhile.
-	if err != nil && q.Overwrite && !q.DryRun {
+	if err != nil && q.Overwrite && !q.DryRun && !errors.Is(err, restore.ErrPauseEnded) {
 		return Restored{}, partialBatchError(err)
 	}
-	return out, err
+	return out, RestoreProblem(err)
 }
 
 // firstRestoreTimeout is the timeout of the first attempt to restore a batch.

@@ -11,7 +11,8 @@
 // # Saved work
 //
 // A snapshot contains work: undelivered messages, reminders and open runs. A restore continues it only if
-// none of it can have run here, and all keys agree on it. That holds for a whole snapshot of another cluster, until
-// a pause has ended for the first time. Any other restore holds the work for an operator. The owner of each key
-// does that, because only it knows the cluster time and the live pages; see messages.Hold.
+// none of it can have run here, and all keys agree on it. That holds for a whole snapshot of another cluster that
+// has no flaw, while membership.Delivery.IsNew. The command that begins the pause checks that again. Any other
+// restore holds the work for an operator. The owner of each key does that, because only it knows the cluster time
+// and the live pages; see messages.Hold.
 package restore

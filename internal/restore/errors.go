@@ -38,13 +38,10 @@ func (e *VersionError) Error() string {
 		what, e.Want, e.Have)
 }
 
-// OldMembersError means that the binaries of some members cannot hold the work that a restore would repeat.
-type OldMembersError struct{ Members []string }
+// RefusedError means that a restore would repeat work in the cluster as it is now.
+type RefusedError struct{ Reason, Remedy string }
 
-func (e *OldMembersError) Error() string {
-	return fmt.Sprintf("nothing was restored, because the binary of %s would repeat saved work, or lose later changes",
-		plural.List(e.Members, ", "))
-}
+func (e *RefusedError) Error() string { return "nothing was restored, because " + e.Reason }
 
 // InterruptedError means that a restore has ended early. Its pause stays until it is run again.
 type InterruptedError struct {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"chainmail/coordinator/membership"
@@ -16,6 +17,7 @@ import (
 	"chainmail/internal/member"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/syncx"
+	"chainmail/internal/upgrade"
 	"chainmail/rpc"
 )
 
@@ -46,20 +48,23 @@ type Restored struct {
 	Kept []int `json:"kept,omitempty"`
 
 	// See Result.
-	Expired     int `json:"expired,omitempty"`
-	Erased      int `json:"erased,omitempty"`
-	DeadLetters int `json:"dead_letters,omitempty"`
-	PausedRuns  int `json:"paused_runs,omitempty"`
+	Expired      int `json:"expired,omitempty"`
+	Erased       int `json:"erased,omitempty"`
+	DeadLetters  int `json:"dead_letters,omitempty"`
+	PausedRuns   int `json:"paused_runs,omitempty"`
+	SkippedTicks int `json:"skipped_ticks,omitempty"`
 }
 
 // Member is the Cluster of a member, as that member sees it.
 type Member struct {
 	self   *member.Self
 	queued int
+	// Marks may be replaced by one that outlives this value, if that serves only one batch.
+	Marks *MarkCache
 }
 
 // OnMember returns the Cluster of self. queued is its limit of queued calls.
-func OnMember(self *member.Self, queued int) Member { return Member{self, queued} }
+func OnMember(self *member.Self, queued int) Member { return Member{self, queued, new(MarkCache)} }
 
 // CurrentPlacement implements Cluster.
 func (m Member) CurrentPlacement(ctx context.Context) (membership.Placement, error) {
@@ -172,9 +177,23 @@ func (m Member) announceImports(ctx context.Context, keys []snapshot.Key) error 
 func (m Member) WritePrepared(ctx context.Context, b Batch, s calls.Sender, call calls.Call) (Restored, error) {
 	if b.Options.DryRun {
 		call = calls.Call{} // a request ID would be written to each key's dedup table
-	}
-	if err := m.redactErased(ctx, b.Keys); err != nil {
+	} else if err := m.redactErased(ctx, b); err != nil {
 		return Restored{}, err
+	}
+	if b.Pause != "" {
+		var watcher sync.WaitGroup
+		defer watcher.Wait()
+		var cancel context.CancelCauseFunc
+		ctx, cancel = context.WithCancelCause(ctx)
+		defer cancel(nil)
+		watcher.Go(func() { // the owners would refuse each retry
+			if m.self.Coordinator.Await(ctx, func(p *membership.Placement) bool { return !p.Delivery.HasRestore(b.Pause) }) == nil {
+				cancel(ErrPauseEnded)
+			}
+		})
+	}
+	if b.Options.Hold || m.self.Coordinator.Placement().Cluster() >= upgrade.HeldWork {
+		b.Options.Pause = b.Pause
 	}
 	answers := make([]kinds.RestoreAnswer, len(b.Keys))
 	err := batch.Write(ctx, m.queued, len(b.Keys), func(ctx context.Context, i int) (err error) {
@@ -187,6 +206,7 @@ func (m Member) WritePrepared(ctx context.Context, b Batch, s calls.Sender, call
 	for i, a := range answers {
 		out.DeadLetters += a.DeadLetters
 		out.PausedRuns += a.PausedRuns
+		out.SkippedTicks += a.SkippedTicks
 		switch a.Restored {
 		case kinds.Written:
 			out.Written++

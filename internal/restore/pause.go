@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -48,9 +49,13 @@ func (r *restorer) planPause() *Pause {
 	case isShared:
 		return &Pause{IsShared: true}
 	}
-	keys := membership.RunningRestore{ID: coordinator.NewKey(), Types: r.pausedTypes(), NewTypes: r.newTypes,
-		Continues: r.result.Continues && p.Cluster() >= upgrade.HeldWork,
-		IsForeign: isForeign}
+	keys := membership.RunningRestore{ID: coordinator.NewKey(), Types: r.pausedTypes(), NewTypes: r.newTypes, IsForeign: isForeign}
+	if p.Cluster() >= upgrade.HeldWork {
+		keys.Origins = s.clusters()
+		if r.result.Continues {
+			keys.Continues = cmp.Or(s.ID, "unnamed")
+		}
+	}
 	// The Raft log takes only UTF-8. For any other name, the whole type is paused.
 	if slices.Equal(keys.Types, []string{r.Type}) && utf8.ValidString(r.Key) {
 		keys.Key = r.Key

@@ -57,6 +57,8 @@ type Result struct {
 	Continues   bool `json:"continues"`
 	DeadLetters int  `json:"dead_letters"`
 	PausedRuns  int  `json:"paused_runs"`
+	// SkippedTicks counts the reminders that repeat, and go on with their next tick in place of a past one.
+	SkippedTicks int `json:"skipped_ticks"`
 
 	// AbandonedTypes are the restored types that no member has, sorted.
 	AbandonedTypes []string `json:"abandoned_types"`
@@ -156,6 +158,9 @@ func (r *restorer) verify(ctx context.Context) error {
 // plan decides how the keys are restored. It returns an error if the cluster cannot do that safely.
 func (r *restorer) plan() error {
 	s, p := r.summary, &r.placement
+	if p.ClusterID == "" { // a member that has just started; any snapshot would seem to be of another cluster
+		return member.ErrNoCluster
+	}
 	r.version = s.PageVersion()
 	if s.hasImports {
 		r.version = max(r.version, upgrade.ImportedOutcomes)
@@ -166,9 +171,20 @@ func (r *restorer) plan() error {
 	if err := r.planTypes(); err != nil {
 		return err
 	}
-	// While the pause of an interrupted restore lasts, nothing has run. Once any has ended, anything may have.
-	isNew := p.ClusterID != s.Cluster && p.Delivery.Resumed == 0
-	r.result.Continues = isNew && r.isWhole()
+	if !r.in.End.WasRestoring(r.Type) {
+		s.Restoring = nil
+	}
+	r.result.Flaw = s.Flaw()
+	// The snapshot may be that of a copy of this cluster, and so have work that has run here.
+	fillsNewCluster := !slices.Contains(s.clusters(), p.ClusterID) && p.Delivery.IsNew() && r.isWhole()
+	// In a flawed snapshot, a receiver may have the effect of a message that its sender has yet to deliver.
+	r.result.Continues = fillsNewCluster && r.result.Flaw == nil
+	for typ := range p.Replicas {
+		// The keys that were created after the snapshot stay, so their events must too.
+		if !fillsNewCluster && typ != r.Type && isFeed(p, typ) {
+			r.feeds = append(r.feeds, typ)
+		}
+	}
 	if !r.result.Continues {
 		if err := r.planHold(); err != nil {
 			return err
@@ -176,10 +192,10 @@ func (r *restorer) plan() error {
 	}
 	r.result.Pause = r.planPause()
 	r.result.Before = p.Delivery
-	if !r.in.End.WasRestoring(r.Type) {
-		s.Restoring = nil
+	if r.result.Pause != nil && p.Delivery.MixesSnapshots(r.result.Pause.RunningRestore) {
+		return &RefusedError{Reason: "this new cluster has a part of another snapshot, whose work would run again",
+			Remedy: "finish the restore of that snapshot, or form another cluster"}
 	}
-	r.result.Flaw = s.Flaw()
 	return nil
 }
 
@@ -221,7 +237,7 @@ func (r *restorer) addType(typ string, keys TypeSummary) {
 		r.newTypes = map[string]int{}
 	}
 	count, isSaved := r.summary.Replicas[typ]
-	if !isSaved && keys.pinned == keys.Keys { // older snapshots lack the counts
+	if !isSaved && keys.pinned == keys.Keys && keys.Keys > 0 { // older snapshots lack the counts
 		count = membership.Pinned
 	}
 	r.newTypes[typ] = count
@@ -230,12 +246,6 @@ func (r *restorer) addType(typ string, keys TypeSummary) {
 // planHold prepares a restore whose saved work waits for an operator.
 func (r *restorer) planHold() error {
 	p := &r.placement
-	for typ := range p.Replicas {
-		// The keys that were created after the snapshot stay, so their events must too.
-		if typ != r.Type && isFeed(p, typ) {
-			r.feeds = append(r.feeds, typ)
-		}
-	}
 	var old []string
 	for _, m := range p.Members {
 		if max(m.Supports.Newest, p.Cluster()) < upgrade.HeldWork {
@@ -247,7 +257,8 @@ func (r *restorer) planHold() error {
 	// register which type that follows.
 	overwritesSource := len(r.feeds) > 0 && r.Overwrite && r.Type == ""
 	if !r.holds && (r.bringsWork() || overwritesSource) {
-		return &OldMembersError{old}
+		return &RefusedError{Remedy: "upgrade these members; you need not finalize",
+			Reason: fmt.Sprintf("the binary of %s would repeat saved work, or lose later changes", plural.List(old, ", "))}
 	}
 	return nil
 }
@@ -320,8 +331,9 @@ func (r *restorer) send(ctx context.Context, keys []snapshot.Key) error {
 			others = append(others, k)
 		}
 	}
-	o := kinds.RestoreOptions{DryRun: r.DryRun, Hold: r.holds,
-		AsksOwner: passOf(keys[0]) == segmentPass && r.placement.Cluster() >= upgrade.ListedSegments}
+	// Also in a new cluster, a partition may have kept its state, and then must not get the saved segments.
+	asksPartitions := passOf(keys[0]) == segmentPass && r.placement.Cluster() >= upgrade.ListedSegments
+	o := kinds.RestoreOptions{DryRun: r.DryRun, Hold: r.holds || asksPartitions}
 	inFeeds, err := r.write(ctx, ofFeeds, o)
 	if err != nil {
 		return err
@@ -369,6 +381,7 @@ func (r *Result) add(p pass, answers ...Restored) {
 	for _, n := range answers {
 		r.DeadLetters += n.DeadLetters
 		r.PausedRuns += n.PausedRuns
+		r.SkippedTicks += n.SkippedTicks
 		if p != actorPass {
 			r.Parts += n.Written
 			continue

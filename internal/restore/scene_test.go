@@ -3,6 +3,7 @@ package restore_test
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -115,7 +116,7 @@ func ask[Req, Resp any](s *scene, m *actor.Method[Req, Resp], key string, req Re
 func (s *scene) save(only ...string) *snapshot.Chain {
 	s.t.Helper()
 	self := member.Of(s.Any())
-	saver, err := snapshot.NewSaver(*self.Placement(), snapshot.SaveOptions{ID: "test", Only: only})
+	saver, err := snapshot.NewSaver(*self.Placement(), snapshot.SaveOptions{ID: rand.Text(), Only: only})
 	s.ok(err)
 	running, err := self.BeginSnapshot(s.ctx)
 	s.ok(err)

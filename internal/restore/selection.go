@@ -91,6 +91,9 @@ func actorType(typ string) string {
 
 // isFeed reports whether a type is a change feed: a topic to which nobody can publish.
 func isFeed(p *membership.Placement, typ string) bool {
+	if source := p.SourceOf(typ); source != "" { // it is known also if no member has the type any more
+		return source != membership.KindNoSource
+	}
 	has := func(method string) bool { return len(p.Knowing(typ, method)) > 0 }
 	return has("subscribe") && has("seek") && has("unsubscribe") && has("describe") && !has("publish")
 }

@@ -45,8 +45,13 @@ func (s *Summary) Add(k snapshot.Key) {
 	if !found {
 		s.Types = slices.Insert(s.Types, i, TypeSummary{Type: k.Type})
 	}
-	s.Types[i].Keys++
 	s.Types[i].Bytes += snapshot.Size(k)
+	s.hasPass[passOf(k)] = true
+	s.hasWork = s.hasWork || hasWork(k)
+	if k.Pages[protocol.ErasedPage] != nil && !protocol.PagesFrom(k.Pages).HasState() && !hasWork(k) {
+		return // the key is erased, and has only its mark
+	}
+	s.Types[i].Keys++
 	if to := protocol.PinnedTo(keyOf(k)); to != k.Key && slices.Contains(s.Members, to) {
 		s.Types[i].pinned++
 	}
@@ -54,8 +59,6 @@ func (s *Summary) Add(k snapshot.Key) {
 		s.needsRecords = true
 	}
 	s.hasImports = s.hasImports || dedup.IsImported(k.Type, k.Key)
-	s.hasPass[passOf(k)] = true
-	s.hasWork = s.hasWork || hasWork(k)
 }
 
 func hasWork(k snapshot.Key) bool {
@@ -79,6 +82,9 @@ func (s *Summary) Flaw() error {
 	}
 	return nil
 }
+
+// clusters returns the IDs of the clusters in which the saved keys may have been.
+func (s *Summary) clusters() []string { return append(slices.Clip(s.Origins), s.Cluster) }
 
 func (s *Summary) hasType(matches func(typ string) bool) bool {
 	return slices.ContainsFunc(s.Types, func(t TypeSummary) bool { return matches(t.Type) })

@@ -60,6 +60,17 @@ func TestWorkThatCannotHaveRunGoesOn(t *testing.T) {
 	})
 }
 
+// An owner whose clock was a little ahead may have sent the message.
+func TestMessageThatIsAlmostDueWaits(t *testing.T) {
+	inBank(t, func(old *scene) {
+		ask(old, deposit, "ada", 100)
+		ask(old, closeTo, "ada", "bob")
+		s := newScene(old.t, accounts)
+		s.Skip(time.Hour - 20*time.Second)
+		s.restore(old.save(), onlyAda, counts{written: 1, deadLetters: 1})
+	})
+}
+
 func TestPastTicksDoNotRunAgain(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := newScene(t, accounts, cron.Type)
@@ -70,7 +81,9 @@ func TestPastTicksDoNotRunAgain(t *testing.T) {
 		in := s.save()
 		s.Skip(2 * time.Hour)
 		s.wantBalance("bob", 201)
-		s.restore(in, everything, counts{written: 3, deadLetters: 1})
+		if r := s.restore(in, everything, counts{written: 3, deadLetters: 1}); r.SkippedTicks != 2 {
+			t.Errorf("got %d reminders that skip a tick, want 2", r.SkippedTicks)
+		}
 		s.Skip(time.Hour)
 		s.wantBalance("bob", 201)
 		s.Skip(24 * time.Hour)
@@ -192,12 +205,18 @@ func TestFeedHasEachChangeOnce(t *testing.T) {
 	}
 }
 
-func TestSubscriberHandlesNoEventAgain(t *testing.T) {
+// newsForBob returns a topic whose subscribers pay each event to bob.
+func newsForBob() (*topic.Topic[int], *topic.Handler, actor.Registered) {
 	news := topic.New[int]("news", topic.Options{Partitions: 1})
 	readers := actor.NewType("reader", actor.Options[account]{})
 	handler := topic.Handle(news, readers, func(ctx context.Context, _ *account, e topic.Event[int]) error {
 		return actor.Send(ctx, deposit, "bob", e.Value)
 	})
+	return news, handler, readers
+}
+
+func TestSubscriberHandlesNoEventAgain(t *testing.T) {
+	news, handler, readers := newsForBob()
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := newScene(t, accounts, news, readers)
 		publish := func(n int) { s.ok(news.PublishBatch(s.ctx, s, []topic.Record[int]{{Value: n}})) }
@@ -306,7 +325,7 @@ func TestRestoreBeforeUpgradeIsFinal(t *testing.T) {
 		ask(s, deposit, "cy", 1)
 		ask(s, expireIn, "cy", time.Second)
 		in := s.saveUndelivered(func() { ask(s, pay, "ada", "bob") })
-		if _, err := restore.Run(s.ctx, restoretest.On(s.Any()), in, everything); !errors.As(err, new(*restore.OldMembersError)) {
+		if _, err := restore.Run(s.ctx, restoretest.On(s.Any()), in, everything); !errors.As(err, new(*restore.RefusedError)) {
 			t.Errorf("with an old member: got %v, want a refusal", err)
 		}
 		ask(s, deposit, "eve", 1)

@@ -24,6 +24,8 @@ type Head struct {
 	Version    uint64    `json:"version"` // of the placement
 	Members    []string  `json:"members"`
 	SavedTypes []string  `json:"saved_types"` // sorted; some may have no keys
+	// Origins is membership.Delivery.Origins of the cluster.
+	Origins []string `json:"origins,omitempty"`
 	// IsSelection is set if the saver was asked for certain types. Files of 0.6.1 and older lack it.
 	IsSelection bool `json:"selection,omitempty"`
 	// Replicas has the replica counts of the saved types, as in the placement. Older files lack it.

@@ -66,6 +66,7 @@ func NewSaver(p membership.Placement, o SaveOptions) (*Saver, error) {
 	}
 	h := Head{ID: o.ID, Began: o.Now().UTC(), Cluster: p.ClusterID, Version: p.Version,
 		SavedTypes: savedTypes(p, o.Only), IsSelection: len(o.Only) > 0, ClusterVersion: p.Cluster(), Chainmail: o.Chainmail}
+	h.Origins = p.Delivery.Origins
 	h.Replicas = maps.Clone(p.Replicas)
 	maps.DeleteFunc(h.Replicas, func(typ string, _ int) bool { return !slices.Contains(h.SavedTypes, typ) })
 	for _, m := range p.Base {

@@ -162,7 +162,8 @@ func (d *Type) runsAsSegment(e *protocol.Execute) bool {
 	}
 	switch e.Method {
 	case protocol.RestoreMethod:
-		return kinds.AsksOwner(e.Body) && logs.IsTopicSegment(e.Key.Name)
+		o, _ := kinds.ParseRestoreOptions(e.Body)
+		return o.Hold && e.Cluster >= upgrade.ListedSegments && logs.IsTopicSegment(e.Key.Name)
 	case protocol.DeleteMethod:
 		return e.Cluster >= upgrade.ListedSegments && logs.IsTopicSegment(e.Key.Name)
 	}

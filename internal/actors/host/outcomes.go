@@ -48,7 +48,7 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 			failed(e, protocol.Errorf(protocol.AppBadBody, "the message for %s of %s cannot be decoded", e.Method, e.Key)))
 	case messages.IsPaused(e): // the outcome may be in a snapshot that is being restored
 		return failed(e, protocol.Errorf(protocol.AppUnavailable,
-			"calls with an idempotency key wait for a restore; if none is running, run: cluster messages resume"))
+			"calls with an idempotency key wait for a restore; repeat one that was interrupted, or else run: cluster messages resume"))
 	case h.awaitsExpiry(e): // only its late reminders may see the state of an expired key
 		return h.runBeforeExpiry(e, a)
 	}

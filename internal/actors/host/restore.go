@@ -30,10 +30,12 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 		} else if !h.hasType(e.Key.Type) {
 			r.MaxSchema = math.MaxInt
 		}
-		// An older command never asks to hold. A key that was just deleted must still keep its upkeep, and come back.
-		isJustDeleted := !e.State.HasState() && e.State.HasPrefix(protocol.MessagePrefix)
-		if r.Hold || isJustDeleted && !r.Overwrite {
+		if r.Hold {
 			h.holdWork(d, e, &r)
+		} else if d != nil && d.Topic != nil && logs.IsUnusedPartition(e) && !r.IsSame() {
+			// The program of a new cluster subscribes at its start. OnRestore keeps those subscribers.
+			isState := func(p protocol.Page) bool { return protocol.IsStatePage(p.Name) }
+			r.Live = protocol.NewPages(slices.DeleteFunc(slices.Clone(e.State.All()), isState))
 		}
 		x := r.Run()
 		if d != nil && d.OnRestore != nil && len(x.Changes) > 0 && e.State.HasState() {
@@ -51,6 +53,17 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 	return x
 }
 
+// lacksPause reports whether the restore of a key is outside its pause. Its sender may have been cut off while another
+// restore has ended, and would undo all that has happened since. If this member only lags, a retry succeeds.
+func (h *Host) lacksPause(e *protocol.Execute) bool {
+	o, _ := kinds.ParseRestoreOptions(e.Body)
+	return o.Pause != "" && !h.placement().Delivery.HasRestore(o.Pause)
+}
+
+// maxClockLead is how far the cluster time of a key's earlier owner may have been ahead of this member's. Work that is due
+// within that time may have run. Members that differ by much less give up their keys.
+const maxClockLead = time.Minute
+
 // holdWork changes a restore so that the key repeats nothing by itself.
 func (h *Host) holdWork(d *Type, e *protocol.Execute, r *kinds.Restore) {
 	if e.State.HasPrefix(protocol.MessagePrefix) {
@@ -61,7 +74,7 @@ func (h *Host) holdWork(d *Type, e *protocol.Execute, r *kinds.Restore) {
 	for p := range r.Saved.Each() {
 		saved[p.Name] = p.Data
 	}
-	r.Held.DeadLetters = messages.Hold(e, saved, r.Now, nextTime)
+	r.Held.DeadLetters, r.Held.SkippedTicks = messages.Hold(e, saved, r.Now.Add(maxClockLead), nextTime)
 	if x, isNew := newErasure(e.State, r.Saved); isNew {
 		saved[protocol.ErasurePage] = x.encode()
 	}

@@ -28,7 +28,9 @@ func (h *Host) addChangeMessages(e *protocol.Execute, x *protocol.Executed) {
 	var all []messages.Message
 	x.Changes, all = logs.Maintain(e, x.Changes, h.Now)
 	all = append(all, h.releases(e, x.Changes)...)
-	if feeds := h.feeds[e.Key.Type]; len(feeds) > 0 {
+	// The saved feeds of a new cluster have this change already, or the key's saved messages do.
+	isInFeeds := e.Method == protocol.RestoreMethod && !e.State.HasState() && h.placement().Delivery.AwaitsRestore()
+	if feeds := h.feeds[e.Key.Type]; len(feeds) > 0 && !isInFeeds {
 		if pages, hasChanged := kinds.WatchedAfter(e, x); hasChanged {
 			if mark, exists := e.State.Data(protocol.ErasedPage); exists && len(pages) > 0 {
 				pages[protocol.ErasedPage] = mark // a restore of the feed can then tell that the event is newer

@@ -22,13 +22,13 @@ const (
 	Written Restored = iota + 1 // the key has the state of the snapshot now
 	Same                        // it had that state already
 	Kept                        // it has a different state, and overwrite was not set
-	Skipped                     // it is derived from other keys, and is rebuilt when they are restored
+	Skipped                     // it is derived from other keys, or has only the mark of an erasure
 	Expired                     // the TTL of the saved state has passed
 	Erased                      // the key was erased after the snapshot
 )
 
-// Held counts the saved work that waits for an operator; see RestoreOptions.Hold.
-type Held struct{ DeadLetters, PausedRuns int }
+// Held counts the saved work that waits for an operator, or is skipped; see RestoreOptions.Hold.
+type Held struct{ DeadLetters, PausedRuns, SkippedTicks int }
 
 // RestoreAnswer is the answer to the restore of one key.
 type RestoreAnswer struct {
@@ -41,7 +41,10 @@ func (a RestoreAnswer) encode() []byte {
 	if a.Held == (Held{}) {
 		return b
 	}
-	return binenc.AppendNumber(binenc.AppendNumber(b, uint64(a.DeadLetters)), uint64(a.PausedRuns))
+	for _, n := range [...]int{a.DeadLetters, a.PausedRuns, a.SkippedTicks} {
+		b = binenc.AppendNumber(b, uint64(n))
+	}
+	return b
 }
 
 // ParseRestored decodes the answer to a restore.
@@ -49,7 +52,7 @@ func ParseRestored(b []byte) (RestoreAnswer, error) {
 	r := binenc.NewReader(b)
 	a := RestoreAnswer{Restored: Restored(r.Byte())}
 	if r.More() {
-		a.Held = Held{DeadLetters: int(r.Number()), PausedRuns: int(r.Number())}
+		a.Held = Held{DeadLetters: int(r.Number()), PausedRuns: int(r.Number()), SkippedTicks: int(r.Number())}
 	}
 	if !r.Whole() || a.Restored < Written || a.Restored > Erased {
 		return RestoreAnswer{}, fmt.Errorf("cannot decode an answer of %d bytes as the result of a restore", len(b))
@@ -62,32 +65,23 @@ type RestoreOptions struct {
 	Overwrite bool `json:"overwrite,omitempty"` // also replace a state that differs
 	// DryRun changes nothing. The result is then Kept for a state that differs, also with Overwrite.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Hold makes the saved work that may have run wait for an operator. It needs upgrade.HeldWork.
+	// Hold makes the saved work that may have run wait for an operator. It needs upgrade.HeldWork. The segment of
+	// a topic has no work, and is then restored only if its partition lists it, which must have been restored before.
 	Hold bool `json:"hold,omitempty"`
-	// AsksOwner restores the segment of a topic only if its partition lists it. It needs upgrade.ListedSegments, and
-	// that the partition was restored before. An older command sends them in any order.
-	AsksOwner bool `json:"asks_owner,omitempty"`
+	// Pause is the ID of the membership.RunningRestore without which the owner refuses the key, or "". It needs
+	// upgrade.HeldWork too.
+	Pause string `json:"-"`
 }
 
-// holdMark follows the other options if Hold is set. An older owner reads it as a page without a name, and
+// laterOptions precedes Hold and Pause, if either is set. An older owner reads it as a page without a name, and
 // refuses the request.
-const holdMark = "\x00\x00"
-
-// asksOwnerBit is set in the byte of Overwrite.
-const asksOwnerBit = 2
-
-// AsksOwner reports whether an encoded request has RestoreOptions.AsksOwner.
-func AsksOwner(body []byte) bool { return len(body) > 0 && body[0]&asksOwnerBit != 0 }
+const laterOptions = "\x00\x00"
 
 // AppendRestore encodes the request that restores a key to the pages that it had in a snapshot.
 func AppendRestore(b []byte, pages map[string][]byte, o RestoreOptions) []byte {
-	b = binenc.AppendBool(b, o.Overwrite)
-	if o.AsksOwner {
-		b[len(b)-1] |= asksOwnerBit
-	}
-	b = binenc.AppendBool(b, o.DryRun)
-	if o.Hold {
-		b = append(b, holdMark...)
+	b = binenc.AppendBool(binenc.AppendBool(b, o.Overwrite), o.DryRun)
+	if o.Hold || o.Pause != "" {
+		b = binenc.Append(binenc.AppendBool(append(b, laterOptions...), o.Hold), o.Pause)
 	}
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		b = binenc.Append(binenc.Append(b, name), pages[name])
@@ -95,16 +89,23 @@ func AppendRestore(b []byte, pages map[string][]byte, o RestoreOptions) []byte {
 	return b
 }
 
+// ParseRestoreOptions decodes the beginning of the result of AppendRestore, and returns the rest.
+func ParseRestoreOptions(body []byte) (o RestoreOptions, pages []byte) {
+	r := binenc.NewReader(body)
+	o.Overwrite = r.Byte() == 1
+	o.DryRun = r.Byte() == 1
+	if bytes.HasPrefix(r.Rest(), []byte(laterOptions)) {
+		r.Take(uint64(len(laterOptions)))
+		o.Hold = r.Byte() == 1
+		o.Pause = r.Text()
+	}
+	return o, r.Rest()
+}
+
 // ParseRestore decodes the result of AppendRestore. It reports false unless that has valid pages.
 func ParseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool) {
+	o, body = ParseRestoreOptions(body)
 	r := binenc.NewReader(body)
-	o.AsksOwner = AsksOwner(body)
-	o.Overwrite = r.Byte()&^asksOwnerBit == 1
-	o.DryRun = r.Byte() == 1
-	o.Hold = bytes.HasPrefix(r.Rest(), []byte(holdMark))
-	if o.Hold {
-		r.Take(uint64(len(holdMark)))
-	}
 	for size := 0; r.More(); {
 		p := protocol.Page{Name: r.Text(), Data: r.Bytes()}
 		size += protocol.PageSize(p.Name, p.Data) // checked here, because tiny pages take much memory
@@ -180,6 +181,8 @@ func (r *Restore) answer(result Restored) RestoreAnswer {
 	isReplaced := result == Written || result == Kept && r.DryRun && r.Overwrite
 	wasHeldBefore := result == Same && r.IsSame()
 	switch {
+	case !r.Saved.HasState() && !hasMessages(r.Saved) && len(dedup.MarkOf(r.Saved)) > 0: // users do not count it as a key
+		return RestoreAnswer{Restored: Skipped}
 	case r.Hold && (isReplaced || wasHeldBefore):
 		return RestoreAnswer{result, r.Held}
 	case !r.Hold && result == Expired && r.e.Cluster < upgrade.HeldWork: // the sender may not know that result

@@ -23,10 +23,12 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/logs"
 	"chainmail/internal/machine"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/restore"
 	"chainmail/internal/test/restoretest"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
@@ -191,7 +193,8 @@ func (s *scene) resume() { wantError(s.t, s.Any().Admin().Messages().Resume(s.ct
 
 func (s *scene) restore(keys []raw.SavedKey, overwrite bool) {
 	for _, k := range keys {
-		must(restoretest.Key(s.ctx(), s.Any(), k.Type, k.Key, k.Pages, overwrite))
+		b := restore.Batch{Keys: []raw.SavedKey{k}, Options: kinds.RestoreOptions{Overwrite: overwrite, Hold: true}}
+		must(restoretest.On(s.Any()).Write(s.ctx(), b))
 	}
 }
 

@@ -25,12 +25,12 @@ func IsUpkeep(page string, data []byte) bool {
 	return err == nil && status != Dead && protocol.IsInternal(m.Method) && (m.Tag == "" || isStore)
 }
 
-// Hold changes the saved pages of e's key so that a restore repeats none of their work, and returns the number of dead
-// letters that it has made. The result does not depend on when it is called, unless more work has become due.
+// Hold changes the saved pages of e's key so that a restore repeats none of their work, and returns the numbers of dead
+// letters and of reminders that skip ticks. The result does not depend on when it is called, unless more work has become due.
 //
 // Work stays as it is if it cannot have run: if the key still has it, or if its time has not come. Other messages and
 // reminders become dead letters, except that a reminder that repeats skips its past ticks.
-func Hold(e *protocol.Execute, saved map[string][]byte, now due.Wall, next Schedule) (deadLetters int) {
+func Hold(e *protocol.Execute, saved map[string][]byte, now due.Wall, next Schedule) (deadLetters, skippedTicks int) {
 	var held []Message
 	for page, data := range saved {
 		live, isLive := e.State.Data(page)
@@ -44,6 +44,9 @@ func Hold(e *protocol.Execute, saved map[string][]byte, now due.Wall, next Sched
 		case isReminder && isInternal: // it belongs to the state; see host.Type.Pause
 		case isReminder:
 			r, _ := ParseReminder(data)
+			if r.repeats() && r.Planned <= now {
+				skippedTicks++
+			}
 			held = append(held, r.skipPast(e.Key, name, now, next)...)
 			saved[page] = encode(&r)
 			if r.Planned == 0 {
@@ -55,7 +58,7 @@ func Hold(e *protocol.Execute, saved map[string][]byte, now due.Wall, next Sched
 			delete(saved, page)
 		}
 	}
-	return addHeld(e, saved, held)
+	return addHeld(e, saved, held), skippedTicks
 }
 
 // HoldTimers is like Hold for the reminders of internal methods, whether they are due or not.

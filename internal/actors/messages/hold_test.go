@@ -29,7 +29,7 @@ func TestHoldLeavesOnlyWorkThatCannotHaveRun(t *testing.T) {
 		due.ReminderPrefix + "bell": encode(&replaced),
 	}
 	live := map[string][]byte{queued(2): saved[queued(2)], CursorPage(other): encode(&cursor{From: other, Last: "new"})}
-	held := Hold(&protocol.Execute{State: protocol.PagesFrom(live)}, saved, now, func(*Reminder, due.Wall) due.Wall { return 0 })
+	held, _ := Hold(&protocol.Execute{State: protocol.PagesFrom(live)}, saved, now, func(*Reminder, due.Wall) due.Wall { return 0 })
 
 	const dead = protocol.DeadLetterPrefix
 	want := []string{dead + "past", dead + "reminder:bell:32", dead + "reply", dead + "sent",
