@@ -129,7 +129,8 @@ type Admin interface {
 	// that could take effect twice wait for an operator, and the result counts them. After the loss of a cluster,
 	// name its directory in the destination, and set Overwrite for the keys that the program creates at its start.
 	//
-	// Nothing has changed if the error matches ErrBadInput, or ErrRefused, which asks to end an upgrade first.
+	// Nothing has changed if the error matches ErrBadInput, or ErrRefused, which asks to end an upgrade or
+	// another restore first.
 	// After ErrInterrupted, delivery stays paused until the same restore succeeds. With ErrIncomplete or ErrFlawed,
 	// the result is valid. Keys are left out if they have another state, or are pinned to a missing member.
 	Restore(ctx context.Context, from string, o admin.RestoreOptions) (admin.Restored, error)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -50,8 +51,12 @@ func (o operator) Restore(ctx context.Context, from string, opt admin.RestoreOpt
 	defer in.Close()
 	options := restore.Options{Type: opt.Type, Key: opt.Key, Overwrite: opt.Overwrite, DryRun: opt.DryRun}
 	r, err := restore.Run(ctx, restore.OnMember(o.n.self, o.Limits().Queued), in.Chain, options)
+	if refusal, ok := errors.AsType[*restore.RefusedError](err); ok {
+		err = fmt.Errorf("%w; %s", err, refusal.Remedy)
+	}
 	return admin.Restored{Path: in.Path, Written: r.Written, Same: r.Same, Kept: r.Kept, Expired: r.Expired, Erased: r.Erased,
-		DeadLetters: r.DeadLetters, PausedRuns: r.PausedRuns}, classify(cmp.Or(err, r.Incomplete(options)))
+		DeadLetters: r.DeadLetters, PausedRuns: r.PausedRuns, SkippedTicks: r.SkippedTicks, AbandonedTypes: r.AbandonedTypes,
+	}, classify(cmp.Or(err, r.Incomplete(options)))
 }
 
 func (o operator) Export(ctx context.Context, typ string, w io.Writer, opt admin.ExportOptions) (admin.Exported, error) {

@@ -42,6 +42,9 @@ type Restored struct {
 	// This work could take effect twice, so it waits for an operator.
 	DeadLetters int // saved messages and reminders; see chainmail.Messages
 	PausedRuns  int // saved runs of workflows
+
+	SkippedTicks   int      // repeating reminders that go on with their next tick, in place of a past one
+	AbandonedTypes []string // restored actor types that no member's program has, sorted
 }
 
 // UpgradeOptions configure chainmail.Admin.FinalizeUpgrade.
