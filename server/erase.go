@@ -14,6 +14,7 @@ import (
 	"chainmail/admin"
 	"chainmail/engine/protocol"
 	"chainmail/internal/api"
+	"chainmail/internal/upgrade"
 )
 
 func actorsEraseCmd(c *cli) *cobra.Command {
@@ -96,6 +97,9 @@ func (x erasure) wait(ctx context.Context, cl *api.Client) error {
 		return fail(exitGaveUp, x.statusCommand(), "the erasure of %s is not complete, and waits for %s", x, waitsFor)
 	case err == nil:
 		x.c.say("erased %s", x)
+		if p, err := x.c.placement(ctx, cl); err == nil && p.Cluster() < upgrade.ErasureMarks {
+			x.c.say("a restore can still bring it back; to prevent that, erase it again after: cluster upgrade finalize")
+		}
 		x.warnOfMessages(ctx, cl)
 		return nil
 	case errors.Is(ctx.Err(), context.Canceled):

@@ -193,7 +193,6 @@ func TestErasureDropsUnlistedSegments(t *testing.T) {
 		saved := s.snapshot()
 		i := slices.IndexFunc(saved, func(k raw.SavedKey) bool { return k.Pages["Batches"] != nil })
 		must(restoretest.Key(s.ctx(), s.Any(), "changes", "0/77", saved[i].Pages, false))
-		s.runRestore(saved, restore.Options{})
 		s.erase()
 		s.wantPlaces("SECRET")
 		if got := s.events(ada.Name)["omitted"]; got == 0 {

@@ -117,10 +117,10 @@ func (h *Host) dropOrphans(key protocol.Key, partitions []protocol.Key) error {
 			return err
 		}
 	}
-	setBackAt := max(p.LostAt(), p.Delivery.Resumed)
-	if setBackAt == 0 || p.Cluster() < upgrade.ListedSegments {
+	if p.Cluster() < upgrade.ListedSegments {
 		return nil
 	}
+	setBackAt := max(p.LostAt(), p.Delivery.Resumed)
 	for _, k := range partitions {
 		// This reads the whole partition, so the erasures of a member share it until the next loss or restore.
 		_, err, _ := h.orphanSearches.Do(k.Type+"/"+k.Name, func() (any, error) {
