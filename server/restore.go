@@ -138,13 +138,13 @@ func restoreTable(w io.Writer, r restored, o restore.Options) {
 // sayWhatWaits names the commands for the work that a restore leaves to the operator.
 func (c *cli) sayWhatWaits(r restore.Result) {
 	if r.DeadLetters > 0 {
-		c.say("the dead letters may have run since the snapshot; see: cluster messages list --dead\n" +
-			"if one has not run, or the restore has set its receiver back too, run: cluster messages retry TYPE KEY ID\n" +
-			"if its receiver still has its effect, run: cluster messages discard TYPE KEY ID")
+		c.say("the dead letters may have run since the snapshot; see: cluster messages list --dead")
+		c.say("if one has not run, or the restore has set its receiver back too, run: cluster messages retry TYPE KEY ID")
+		c.say("if its receiver still has its effect, run: cluster messages discard TYPE KEY ID")
 	}
 	if r.PausedRuns > 0 {
-		c.say("the paused runs may have gone on since the snapshot; see: cluster workflow list --status paused\n" +
-			"then for each, run: cluster workflow resume TYPE ID, or: cluster workflow terminate TYPE ID")
+		c.say("the paused runs may have gone on since the snapshot; see: cluster workflow list --status paused")
+		c.say("then for each, run: cluster workflow resume TYPE ID, or: cluster workflow terminate TYPE ID")
 	}
 	if len(r.AbandonedTypes) > 0 {
 		c.say("no member has an abandoned type, but a later program with it finds its keys; to see them, run: cluster actors list TYPE")
