@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/engine/store"
+	"chainmail/internal/test/testenv"
 )
 
 // secret has no repetition, so compression leaves it as it is.
@@ -28,7 +29,7 @@ type purged struct {
 }
 
 func withPurged(t *testing.T, f func(*purged)) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
 		p := &purged{t: t, disk: vfs.NewCrashableMem()}
 		p.start()
 		defer func() { check(t, p.Close()) }()
