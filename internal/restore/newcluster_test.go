@@ -110,7 +110,7 @@ func TestFeedOfNewClusterHasEachChangeOnce(t *testing.T) {
 func TestFlawedSnapshotDoesNotContinue(t *testing.T) {
 	inBank(t, func(old *scene) {
 		in := old.saveUndelivered(func() { ask(old, pay, "ada", "bob") })
-		in.Head.Uncoordinated = true
+		in.Uncoordinated = true
 		s := newScene(old.t, accounts, payout)
 		s.restore(in, everything, counts{written: 1, deadLetters: 1})
 		s.Skip(time.Minute)
