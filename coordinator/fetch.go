@@ -103,7 +103,11 @@ func fetchFrom(ctx context.Context, after uint64, timeout time.Duration, sources
 		if len(answer.Value) > 0 {
 			return answer.Value, true
 		}
-		isAnswered = isAnswered || answer.Err == nil
+		if answer.Err == nil && !isAnswered {
+			isAnswered = true
+			// This source may get the next placement at any time. A silent one must not delay the fetch of that.
+			defer time.AfterFunc(leaderFetchTimeout, done).Stop()
+		}
 	}
 	return nil, isAnswered
 }

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
@@ -9,6 +10,8 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/msgpack"
+	"chainmail/internal/test/testenv"
 )
 
 // A follower learns of a commit only with the leader's next message. It can fetch the placement before that,
@@ -96,6 +99,21 @@ func TestFetchTrustsNobodyElseWhileAVoterAnswers(t *testing.T) {
 		m.FetchPlacement(c.ctx)
 		if fetches.Load() != 1 || others.Load() != 0 {
 			c.t.Errorf("got %d fetches and %d other requests, want one fetch from the remaining voter", fetches.Load(), others.Load())
+		}
+	})
+}
+
+func TestSilentVoterDoesNotDelayTheNextFetch(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		silent := func(ctx context.Context, _ uint8, _ []byte) ([]byte, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		hasNothing := func(context.Context, uint8, []byte) ([]byte, error) { return msgpack.Marshal([]byte{}), nil }
+		began := time.Now()
+		_, isAnswered := fetchFrom(t.Context(), 1, queueTimeout, silent, hasNothing)
+		if got := time.Since(began); !isAnswered || got != leaderFetchTimeout {
+			t.Errorf("got the answer %t after %s, want true after %s", isAnswered, got, leaderFetchTimeout)
 		}
 	})
 }
