@@ -42,8 +42,7 @@ func (w injector) runSwap(x Step, ring []int) bool {
 		if !w.settle() {
 			return false
 		}
-		w.setWanted(i, true)
-		w.start(i)
+		w.recall(i)
 		w.submitWanted()
 		ring = append(ring, i)
 	}
@@ -57,13 +56,7 @@ func (w injector) runSwap(x Step, ring []int) bool {
 		return false
 	}
 	if x.Swap.Returns && !w.snapshot(victim).wantOnRing {
-		// A victim that has kept keys with one replica hands them over first, and exits again.
-		w.start(victim)
-		if !w.settle() {
-			return false
-		}
-		w.setWanted(victim, true)
-		w.start(victim)
+		w.recall(victim)
 		w.submitWanted()
 		if !w.settle() {
 			return false
@@ -81,11 +74,21 @@ func (w *world) setWanted(i int, isWanted bool) {
 	})
 }
 
+// recall starts a member that the operator wants on the ring again. One that has kept keys with one replica
+// hands them over first, and exits, so it is started twice.
+func (w *world) recall(i int) {
+	if slices.ContainsFunc(w.placement().Kept, func(k membership.Kept) bool { return k.Member == memberID(i) }) {
+		w.start(i)
+		w.settle()
+	}
+	w.setWanted(i, true)
+	w.start(i)
+}
+
 // replace replaces a member by another one of its zone, with the fault of x.
 func (w injector) replace(x Step, victim int) {
 	heir := w.standbyInZone(w.script.zoneOf(victim))
-	w.setWanted(heir, true)
-	w.start(heir)
+	w.recall(heir)
 	w.awaitRecord(heir, stepPause, func(m admin.Member) bool { return m.Incarnation != 0 && m.State == admin.Standby })
 	change := w.submitSwap(x, victim, heir)
 	hasBegun := w.awaitSwap(x.Swap.Stage, victim, heir)

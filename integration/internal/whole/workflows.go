@@ -10,6 +10,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	internalmember "chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/rpc"
@@ -204,7 +205,7 @@ func isValidCallLog(h workflow.History, text string) bool {
 }
 
 // checkSaga waits until a run has ended, and checks its effects. A run whose history has gone back must end too,
-// after an operator has resumed it.
+// after an operator has resumed it, and retried the calls that its restore has held.
 func (w *worker) checkSaga(t *startedSaga) {
 	ctx, n := context.Background(), w.f.node(0)
 	hasGoneBack := t.isRestored || w.f.lostSince(t.began)
@@ -223,6 +224,9 @@ func (w *worker) checkSaga(t *startedSaga) {
 		}
 		if hasGoneBack {
 			sagas[0].Resume(ctx, n, t.id)
+			if t.isRestored {
+				retryDeadLetters(ctx, n, admin.Address{Type: sagas[0].Name(), Key: t.id})
+			}
 			time.Sleep(5 * time.Second)
 		}
 	}
@@ -239,5 +243,13 @@ func (w *worker) checkSaga(t *startedSaga) {
 		w.f.found.add("workflow", "saga %s was refunded while an attempt to pay was running", t.id)
 	case ids > 0 && isRefunded == (h.Status == workflow.Succeeded):
 		w.f.found.add("workflow", "saga %s was paid and has %s; refunded: %t", t.id, h.Status, isRefunded)
+	}
+}
+
+// retryDeadLetters makes one attempt to send the dead letters of a key again. Its caller checks the effect.
+func retryDeadLetters(ctx context.Context, n *chainmail.Node, of admin.Address) {
+	page, _ := n.Admin().Messages().List(ctx, admin.MessageQuery{Dead: true, Type: of.Type, Key: of.Key})
+	for _, m := range page.Messages {
+		_ = n.Admin().Messages().Retry(ctx, of, m.ID)
 	}
 }
