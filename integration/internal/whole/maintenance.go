@@ -18,6 +18,7 @@ import (
 	"chainmail/engine/store"
 	internalmember "chainmail/internal/member"
 	"chainmail/internal/raw"
+	"chainmail/internal/syncx"
 )
 
 // prepareMaintenance adapts s to steps with maintenanceFaults.
@@ -259,6 +260,17 @@ func usedWALBytes(wal []byte) int {
 	return len(wal)
 }
 
+// isWALFlushed reports whether the newest WAL file in the directory of a store is without a write.
+func isWALFlushed(dir string) bool {
+	const writeCountKey = "\xffwrites" // each write of a store contains it
+	files, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+	if len(files) == 0 {
+		return false
+	}
+	wal, err := os.ReadFile(files[len(files)-1])
+	return err == nil && !bytes.Contains(wal, []byte(writeCountKey))
+}
+
 // loseWALBlocks zeroes the end of a member's WAL. The member must refuse
 // to start with it. Then it gets a new store.
 func (f *featureRun) loseWALBlocks(i int) bool {
@@ -269,6 +281,11 @@ func (f *featureRun) loseWALBlocks(i int) bool {
 	}
 	p := f.snapshot(i)
 	dir := filepath.Join(p.dir, "copies")
+	if isWALFlushed(dir) { // a purge has just run, so zeroing the WAL would lose nothing
+		const purgeTime = 20 * time.Second // an interrupted purge begins again, and flushes once a second
+		f.log.Info("the WAL is flushed", "member", p.id)
+		return f.start(i) != nil && syncx.Sleep(f.ctx, purgeTime) && f.settle() && f.loseWALBlocks(i)
+	}
 	err := zeroEndOfWAL(dir)
 	if err == nil {
 		_, err = f.startNode(i, &p)
