@@ -278,17 +278,31 @@ func (e *Engine) SetPlacement(v *protocol.Placement) {
 // Deliver does not retain the slice, but takes ownership of the messages that it accepts. It may
 // step a core on the calling goroutine; see stepOrWake.
 func (e *Engine) Deliver(ms []protocol.Message, more bool) (refused []protocol.Message) {
-	if len(ms) == 1 {
-		if !e.deliver(ms[0], !more) {
-			return ms
+	if len(ms) > 1 {
+		// Transfer messages never share a frame (see wire.Together), so these are all ordinary inputs.
+		for _, w := range e.workers {
+			refused = append(refused, w.deliver(ms)...)
 		}
-		return nil
+	} else if !e.deliver(ms[0], !more) {
+		refused = ms
 	}
-	// Transfer messages never share a frame (see wire.Together), so these are all ordinary inputs.
-	for _, w := range e.workers {
-		refused = append(refused, w.deliver(ms)...)
+	for _, m := range refused {
+		if answer, ok := m.Body.(*protocol.Answer); ok {
+			e.deliverWithoutBody(m, *answer)
+		}
 	}
 	return refused
+}
+
+// deliverWithoutBody queues what must be kept of an answer that the inbox has refused. Nobody retransmits an
+// answer, so its caller would wait for the deadline. The calls of this member bound the number of these inputs.
+func (e *Engine) deliverWithoutBody(m protocol.Message, answer protocol.Answer) {
+	if r := answer.Result; len(r.Body) > 0 { // the caller asks again if that is safe
+		answer.Result = protocol.Result{Code: protocol.CodeUnknownOutcome, HasSideEffects: true, Version: r.Version,
+			Text: "member " + m.To + " had no room for the answer"}
+	}
+	m.Body = &answer
+	e.workers[int(m.Shard)%len(e.workers)].enqueue(item{in: &core.Recv{Msg: m}, shards: 1 << m.Shard})
 }
 
 // deliver queues one message for its shard, and reports whether it was accepted. alone reports that no

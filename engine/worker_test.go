@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -91,6 +92,35 @@ func TestOneWorkerIsFull(t *testing.T) {
 	}
 	if refused := e.Deliver([]protocol.Message{ask(0), ask(1)}, false); len(refused) != 1 || refused[0].Shard != 1 {
 		t.Errorf("%d of the messages are returned: %+v", len(refused), refused)
+	}
+}
+
+func TestCallerIsToldOfARefusedAnswer(t *testing.T) {
+	g, asks := newGroup(), make(chan protocol.Message, 1)
+	g.spy = func(m protocol.Message) {
+		if m.Body.Kind() == protocol.KindAsk {
+			asks <- m
+		}
+	}
+	e, p := g.start(t, "a", oneWorker), placement("a", "b")
+	p.Base = p.Base[1:] // b owns all keys
+	p.Next = p.Base
+	p.Target = p.Base
+	e.SetPlacement(p)
+	results := make(chan protocol.Result)
+	go func() { results <- add(t, e, "k", time.Minute) }()
+	ask := <-asks
+	answer := func(id uint64) []protocol.Message {
+		body := &protocol.Answer{ID: id, Result: protocol.Result{Body: make([]byte, 1<<20)}}
+		return []protocol.Message{{From: "b", To: "a", Shard: ask.Shard, Body: body}}
+	}
+	e.workers[0].lock.Lock()
+	for len(e.Deliver(answer(0), false)) == 0 { // no call has this ID
+	}
+	e.Deliver(answer(ask.Body.(*protocol.Ask).ID), false)
+	e.workers[0].lock.Unlock()
+	if r := <-results; r.Code != protocol.CodeUnknownOutcome || !strings.Contains(r.Text, "no room") {
+		t.Errorf("got %s: %s, want an unknown outcome for lack of room", r.Code, r.Text)
 	}
 }
 
