@@ -201,18 +201,34 @@ const (
 	placementNoise = 1 << 10 // bytes: numbers get longer, and the log may note a change
 )
 
-// checkIdle leaves the cluster almost idle for Script.Rest, and then adds and removes members.
-// Nothing may grow.
-func (w *world) checkIdle() {
-	before := w.measureUsage()
+// purgeTimeout is how long after its last erasure a small store may still purge its files.
+const purgeTimeout = 3 * time.Minute
+
+// rest leaves the cluster almost idle for Script.Rest.
+func (w *world) rest() (before, after usage) {
+	before = w.measureUsage()
 	for left := w.script.Rest; left > 0; left -= time.Hour {
 		w.writeGarbage()
 		time.Sleep(min(left, time.Hour))
 	}
-	after := w.measureUsage()
+	after = w.measureUsage()
 	w.log.Info("rest", "before", fmt.Sprintf("%+v", before), "after", fmt.Sprintf("%+v", after))
+	return before, after
+}
+
+func heapGrowth(before, after usage) int {
 	memTableGrowth := max(after.memTableBytes-before.memTableBytes, 0) // they double up to a fixed size
-	if more := after.heap - before.heap - memTableGrowth; more > heapNoise {
+	return after.heap - before.heap - memTableGrowth
+}
+
+// checkIdle lets the cluster rest, and then adds and removes members. Nothing may grow.
+func (w *world) checkIdle() {
+	before, after := w.rest()
+	if heapGrowth(before, after) > heapNoise { // a store may have been purging, whereas a leak shows again
+		time.Sleep(purgeTimeout)
+		before, after = w.rest()
+	}
+	if more := heapGrowth(before, after); more > heapNoise {
 		w.found.add("heap", "the heap of a quiet cluster grew by %d KiB in %s, to %d KiB", more>>10, w.script.Rest, after.heap>>10)
 	}
 	if more := after.goroutines - before.goroutines; more > garbageKeys+maxRaftGoroutines(len(w.running())) {

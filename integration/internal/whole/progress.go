@@ -37,6 +37,8 @@ const (
 	// to the replicas, and back. Before that the owner may have to learn a placement and to
 	// activate the key.
 	maxTrips = 8
+	// linkWindowBytes is how much a connection of chainmailtest has in flight.
+	linkWindowBytes = 256 << 10
 	// dialTrips is how often the handshakes of a call may cross a slow link, within dialWindow of a
 	// fault. Members dial on demand, and a call needs up to four connections of two round trips each.
 	dialTrips  = 16
@@ -253,6 +255,10 @@ func (w *world) latencyBound(l expectation, newPlacement bool) time.Duration {
 	}
 	if time.Since(w.delaysEnd) < dialWindow {
 		d += dialTrips * slowest
+	}
+	if w.script.hasTinyMemory() {
+		// The cache cannot keep a large state, so each caller's turn writes all of it back, a window for each round trip.
+		d += time.Duration(w.script.Callers*2*(w.script.Type.Body/linkWindowBytes)) * slowest
 	}
 	return d + maxTrips*slowest
 }
