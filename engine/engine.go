@@ -274,17 +274,21 @@ func (e *Engine) SetPlacement(v *protocol.Placement) {
 //
 // It returns the messages that it refused, because their sender has too many queued. The sender
 // retransmits protocol messages by itself, but the caller must answer a refused protocol.Ask with an error.
+// A refused protocol.Answer still reaches its core, without its body.
 //
 // Deliver does not retain the slice, but takes ownership of the messages that it accepts. It may
 // step a core on the calling goroutine; see stepOrWake.
 func (e *Engine) Deliver(ms []protocol.Message, more bool) (refused []protocol.Message) {
-	if len(ms) > 1 {
+	if len(ms) == 1 {
+		if e.deliver(ms[0], !more) {
+			return nil
+		}
+		refused = ms
+	} else {
 		// Transfer messages never share a frame (see wire.Together), so these are all ordinary inputs.
 		for _, w := range e.workers {
 			refused = append(refused, w.deliver(ms)...)
 		}
-	} else if !e.deliver(ms[0], !more) {
-		refused = ms
 	}
 	for _, m := range refused {
 		if answer, ok := m.Body.(*protocol.Answer); ok {
