@@ -226,10 +226,10 @@ func (w *world) checkIdle() {
 	before, after := w.rest()
 	if heapGrowth(before, after) > heapNoise { // a store may have been purging, whereas a leak shows again
 		time.Sleep(purgeTimeout)
-		before, after = w.rest()
-	}
-	if more := heapGrowth(before, after); more > heapNoise {
-		w.found.add("heap", "the heap of a quiet cluster grew by %d KiB in %s, to %d KiB", more>>10, w.script.Rest, after.heap>>10)
+		if more := heapGrowth(w.rest()); more > heapNoise {
+			w.found.add("heap", "the heap of a quiet cluster grew again, by %d KiB in %s, from %d KiB",
+				more>>10, w.script.Rest, after.heap>>10)
+		}
 	}
 	if more := after.goroutines - before.goroutines; more > garbageKeys+maxRaftGoroutines(len(w.running())) {
 		w.found.add("goroutines", "a quiet cluster has %d goroutines more after %s, %d in all", more, w.script.Rest, after.goroutines)
