@@ -78,18 +78,18 @@ func (c *local) observe(ctx context.Context, p *membership.Placement, plan *admi
 // them. It is no warning, so that it never delays the replacement of a dead member.
 func whyBackupsStop(p *membership.Placement, members []admin.MemberStatus, target []string) string {
 	isScheduled := p.Delivery.BackupRetention != 0
-	var lacking []string
+	var unconfigured []string
 	for _, m := range members {
 		isScheduled = isScheduled || m.Backup != nil
 		if m.Reachable && m.Backup == nil && !m.NonVoter && slices.Contains(target, m.ID) {
-			lacking = append(lacking, m.ID)
+			unconfigured = append(unconfigured, m.ID)
 		}
 	}
-	if !isScheduled || len(lacking) == 0 {
+	if !isScheduled || len(unconfigured) == 0 {
 		return ""
 	}
 	return "backups stop while a member without backup.to is the leader; give the \"backup\" block of the others to " +
-		plural.List(lacking, ", ")
+		plural.List(unconfigured, ", ")
 }
 
 // checkReceiver returns the warnings about a member of the old or the new ring, which would receive

@@ -107,13 +107,13 @@ func (m Member) Write(ctx context.Context, b Batch) (Restored, error) {
 	if err := m.Prepare(ctx, b); err != nil {
 		return Restored{}, err
 	}
-	return m.WritePrepared(ctx, b, patientSender{m.self}, calls.Call{})
+	return m.WritePrepared(ctx, b, retryingSender{m.self}, calls.Call{})
 }
 
-// patientSender repeats a call that was refused for lack of room, until its context ends.
-type patientSender struct{ calls.Sender }
+// retryingSender repeats a call that was refused for lack of room, until its context ends.
+type retryingSender struct{ calls.Sender }
 
-func (s patientSender) Do(ctx context.Context, c calls.Call) (protocol.Result, error) {
+func (s retryingSender) Do(ctx context.Context, c calls.Call) (protocol.Result, error) {
 	for {
 		r, err := s.Sender.Do(ctx, c)
 		if !errors.Is(err, rpc.ErrOverloaded) || !syncx.Sleep(ctx, overloadPause) {

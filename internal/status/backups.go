@@ -40,19 +40,19 @@ func (l *problemList) addSchedule(f facts) {
 	if f.Backup == nil && f.placement.Delivery.BackupRetention == 0 {
 		return
 	}
-	var lacking []string
+	var unconfigured []string
 	for _, m := range f.activity.Members {
 		if m.Reachable && m.Role == "voter" && m.Backup == nil {
-			lacking = append(lacking, m.ID)
+			unconfigured = append(unconfigured, m.ID)
 		}
 	}
 	const next = `give all members the same "backup" block, and restart them; to end backups, give them backup { to = "none" }`
 	switch {
-	case slices.Contains(lacking, f.Leader):
+	case slices.Contains(unconfigured, f.Leader):
 		l.add(levelWarning, "backups have stopped: the leader "+f.Leader+" has no backup.to", next)
-	case len(lacking) > 0:
+	case len(unconfigured) > 0:
 		l.add(levelNotice, "some voters have no backup.to, so backups stop while one of them is the leader: "+
-			plural.List(lacking, ", "), next)
+			plural.List(unconfigured, ", "), next)
 	}
 }
 

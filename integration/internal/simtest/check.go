@@ -578,7 +578,7 @@ func (c *checks) placed(old, p *membership.Placement) {
 // stepBegun checks a step that has just begun: with any replica count, each replica set gains at most
 // one member and loses at most one. Only members that are down may leave together.
 func (c *checks) stepBegun(p *membership.Placement) {
-	joiners, leavers := lacking(p.Next, p.Base), lacking(p.Base, p.Next)
+	joiners, leavers := membersNotIn(p.Next, p.Base), membersNotIn(p.Base, p.Next)
 	isUp := func(id string) bool { m, _ := p.Member(id); return !m.Down }
 	if len(leavers) > 1 && len(joiners) == 0 && !slices.ContainsFunc(leavers, isUp) {
 		return
@@ -598,8 +598,8 @@ func (c *checks) stepBegun(p *membership.Placement) {
 	}
 }
 
-// lacking returns the IDs of the members of a that b lacks.
-func lacking(a, b []ring.Member) (ids []string) {
+// membersNotIn returns the IDs of the members of a that b lacks.
+func membersNotIn(a, b []ring.Member) (ids []string) {
 	for _, m := range a {
 		if !membership.In(b, m.ID) {
 			ids = append(ids, m.ID)

@@ -45,7 +45,7 @@ func hasHeir(set []ring.Member, id string) bool {
 // retargeted so that the leaver stays beside its heir, or one of the two crashes.
 func (l *oracle) disturbSwap() {
 	s := l.s
-	heirs, leavers := lacking(l.p.Next, l.p.Base), lacking(l.p.Base, l.p.Next)
+	heirs, leavers := membersNotIn(l.p.Next, l.p.Base), membersNotIn(l.p.Base, l.p.Next)
 	if len(heirs) == 0 || len(leavers) == 0 || s.calm || !s.chance(s.o.Faults.Swaps/3) {
 		return
 	}
@@ -66,7 +66,7 @@ func (l *oracle) disturbSwap() {
 
 // countSwaps counts what the newest placement has done to the step of the old one.
 func (l *oracle) countSwaps(old *membership.Placement) {
-	joiners, leavers := lacking(old.Next, old.Base), lacking(old.Base, old.Next)
+	joiners, leavers := membersNotIn(old.Next, old.Base), membersNotIn(old.Base, old.Next)
 	isDone := slices.Equal(l.p.Base, old.Next)
 	switch {
 	case len(joiners) == 0:

@@ -44,7 +44,7 @@ func (w *world) featureTypes(p program) []actor.Registered {
 	return append(indexedPrograms[p.schema].types(), lock.Type, queue.Type, senders, callLogs, accounts,
 		childWorkflow, stepLimit, sagas[p.schema],
 		versionedPrograms[p.schema].typ, w.idempotentProgram(p.schema).typ, p.release.program().typ,
-		w.basketType(p.schema), kiosks, chatPrograms[p.schema].typ, payers, payees, payoutRuns, news, diaries)
+		w.basketType(p.schema), kiosks, chatPrograms[p.schema].typ, payers, payees, payoutRuns, numbers, diaries)
 }
 
 // runFeatures runs the steps, and the workers until all faults have ended. Then it checks the

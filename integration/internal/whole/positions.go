@@ -35,19 +35,19 @@ type streamEntry struct {
 // topicStream is a stream whose positions are offsets.
 type topicStream struct{}
 
-// news keeps its events through the jumps of clocks.
-var news = topic.New[int]("news", topic.Options{Partitions: 1, Retention: 365 * 24 * time.Hour})
+// numbers keeps its events through the jumps of clocks.
+var numbers = topic.New[int]("numbers", topic.Options{Partitions: 1, Retention: 365 * 24 * time.Hour})
 
-func (topicStream) typeName() string { return news.Name() }
+func (topicStream) typeName() string { return numbers.Name() }
 
 func (topicStream) add(ctx context.Context, a actor.Asker, number int) error {
-	return news.PublishBatch(ctx, a, []topic.Record[int]{{Value: number}})
+	return numbers.PublishBatch(ctx, a, []topic.Record[int]{{Value: number}})
 }
 
 func (topicStream) read(ctx context.Context, a actor.Asker, after string) iter.Seq2[streamEntry, error] {
 	return func(yield func(streamEntry, error) bool) {
 		from, _ := topic.ParseOffsets(after) // it is a result of String
-		for e, err := range news.Read(ctx, a, from) {
+		for e, err := range numbers.Read(ctx, a, from) {
 			if !yield(streamEntry{e.Value, topic.Offsets{0: e.Offset + 1}.String()}, err) {
 				return
 			}
@@ -57,7 +57,7 @@ func (topicStream) read(ctx context.Context, a actor.Asker, after string) iter.S
 
 func (topicStream) resume(ctx context.Context, a actor.Asker, invalid string) (string, error) {
 	from, _ := topic.ParseOffsets(invalid)
-	info, err := news.Describe(ctx, a)
+	info, err := numbers.Describe(ctx, a)
 	return info.Resume(from).String(), err
 }
 

@@ -46,10 +46,10 @@ func (w injector) runSwap(x Step, ring []int) bool {
 		w.submitWanted()
 		ring = append(ring, i)
 	}
-	sharesZone := func(i int) bool {
+	hasZonePeer := func(i int) bool {
 		return slices.ContainsFunc(ring, func(j int) bool { return j != i && w.script.zoneOf(j) == w.script.zoneOf(i) })
 	}
-	first := slices.IndexFunc(ring, sharesZone)
+	first := slices.IndexFunc(ring, hasZonePeer)
 	victim := ring[first]
 	before := w.swaps["done"]
 	if !w.runLifecycle(x, slices.Concat(ring[first:], ring[:first])) {

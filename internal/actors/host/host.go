@@ -169,7 +169,7 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 	switch {
 	case e.Key.Type == protocol.PreImageType: // it only stores another key's state, and has no actor
 		return messages.RunPreImage(e, h.Now())
-	case e.Method == protocol.RestoreMethod && h.lacksPause(e):
+	case e.Method == protocol.RestoreMethod && h.isOutsidePause(e):
 		return failed(e, protocol.Errorf(protocol.AppRetry, "the owner of %s does not know the pause of its restore", e.Key))
 	case e.Method == protocol.ErasureMethod:
 		return h.runErasure(e)

@@ -53,9 +53,9 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 	return x
 }
 
-// lacksPause reports whether the restore of a key is outside its pause. Its sender may have been cut off while another
+// isOutsidePause reports whether the restore of a key is outside its pause. Its sender may have been cut off while another
 // restore has ended, and would undo all that has happened since. If this member only lags, a retry succeeds.
-func (h *Host) lacksPause(e *protocol.Execute) bool {
+func (h *Host) isOutsidePause(e *protocol.Execute) bool {
 	o, _ := kinds.ParseRestoreOptions(e.Body)
 	return o.Pause != "" && !h.placement().Delivery.HasRestore(o.Pause)
 }
