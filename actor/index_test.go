@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"chainmail"
@@ -37,6 +38,7 @@ type user struct {
 	Age     int
 	Deletes bool
 	TTL     time.Duration
+	Takes   time.Duration // in the handler
 }
 
 // userProgram is the type user, with or without its indexes.
@@ -52,6 +54,7 @@ func newUserProgram(hasIndexes bool) (p userProgram) {
 	p.typ = actor.NewType("user", actor.Options[user]{})
 	p.set = actor.Handle(p.typ, "set", func(ctx context.Context, u *user, to user) (actor.None, error) {
 		*u = to
+		time.Sleep(to.Takes)
 		if to.Deletes {
 			actor.Current(ctx).Delete()
 		} else if to.TTL > 0 {
@@ -218,6 +221,20 @@ func TestUniqueValueIsFreedByEveryWayToLoseIt(t *testing.T) {
 		if page := must(member.Of(c.Any()).List(t.Context(),
 			raw.ListQuery{Type: "user.unique", Limit: 9})); len(page.Items) > 0 {
 			t.Errorf("claims are left: %v", page.Items)
+		}
+	})
+}
+
+func TestUniqueCheckWaitsForBusyHolder(t *testing.T) {
+	bubble(t, 3, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		for mail, want := range map[string]error{"a": rpc.ErrDuplicate, "b": nil} {
+			setUser(t, c, "ada", user{Mail: "a"}, nil)
+			var wg sync.WaitGroup
+			wg.Go(func() { must(users.set.Ask(t.Context(), c, "ada", user{Mail: mail, Takes: 3 * time.Second})) })
+			synctest.Wait()
+			setUser(t, c, "bob", user{Mail: "a"}, want)
+			wg.Wait()
+			setUser(t, c, "bob", user{}, nil)
 		}
 	})
 }

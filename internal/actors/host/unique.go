@@ -256,7 +256,7 @@ func (i *instance) askHolder(ctx context.Context, holder protocol.Key, name stri
 
 // askInternal calls another key during a turn, to claim or check a value of a unique index. The
 // call does not count as a side effect of the handler, and is sent even while this member stops.
-// If it fails, the error is protocol.AppOverloaded or protocol.AppUnavailable.
+// If it fails, the error is protocol.AppOverloaded or protocol.AppRetry.
 func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error) {
 	c.ForCommit = true
 	r, err := calls.Of(i.h.cfg.Node).Do(context.WithValue(ctx, calls.HandlerKey{}, &i.background), c)
@@ -264,8 +264,8 @@ func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error
 		return nil, protocol.Errorf(protocol.AppOverloaded, "%s cannot claim a unique value, because a queue or a disk of %s is full; "+
 			"see cluster status", i.key, c.Key.Hashed())
 	}
-	if err != nil {
-		return nil, protocol.Errorf(protocol.AppUnavailable, "%s cannot check a unique value, because %s does not answer; try again",
+	if err != nil { // the other key may only be busy for longer than minHoldsTimeout, while the caller has time left
+		return nil, protocol.Errorf(protocol.AppRetry, "%s cannot check a unique value, because %s does not answer; try again",
 			i.key, c.Key.Hashed())
 	}
 	if r.Version > Current(ctx).e.Version { // a snapshot or a rebuild may have begun
