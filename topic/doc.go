@@ -10,7 +10,7 @@
 // twice: after a restore or a declared loss, it leaves a [Gap].
 //
 // There are two ways to consume a topic. An actor subscribes to it, and then handles each event exactly once; see
-// [Handle]. Anybody else reads it by offset, and remembers its own position; see [Topic.Read]. A change feed is a
+// [Handle]. Anybody else reads it, and remembers its own cursor; see [Topic.Follow]. A change feed is a
 // topic to which the members publish every change of an actor type; see [NewFeed].
 //
 // # Storage

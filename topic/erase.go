@@ -20,7 +20,7 @@ import (
 // empty. If its message gets lost, the partition's reminder starts another.
 
 // maxErasures bounds state.Erasures to 1 MiB, and the messages of a sweep to half of that. It should be rarely
-// reached: the keys that are refused try again each second, which slows down the sweep that they wait for.
+// reached: the keys that are refused try again like any message, which slows down the sweep that they wait for.
 const maxErasures = 16 << 10
 
 func (d *definition) defineErasure() {

@@ -81,6 +81,40 @@ func (t *Topic[T]) Read(ctx context.Context, a actor.Asker, from Offsets) iter.S
 	return reader[T]{t.d, t.decode, a}.forward(ctx, from)
 }
 
+// Entry is an event with its position in the whole topic.
+type Entry[T any] struct {
+	Event[T]
+	// Cursor is the position after the event. It is the ID that the event has in a stream over HTTP, and the
+	// text of the Offsets at which Read would continue.
+	Cursor string `json:"cursor"`
+}
+
+// Follow is like Read, but takes and yields cursors, as actor.LogReader.Follow does. It begins after a cursor,
+// or with the oldest events if that is "". To resume, pass the cursor of the last entry that was handled.
+func (t *Topic[T]) Follow(ctx context.Context, a actor.Asker, after string) iter.Seq2[Entry[T], error] {
+	return func(yield func(Entry[T], error) bool) {
+		from, err := ParseOffsets(after)
+		if err != nil {
+			yield(Entry[T]{}, t.d.rejected("read", err.Error()))
+			return
+		}
+		r := reader[T]{t.d, t.decode, a}
+		at, err := r.start(ctx, from, Info.Oldest)
+		if err != nil {
+			yield(Entry[T]{}, err)
+			return
+		}
+		for e, err := range r.forward(ctx, from) {
+			if err == nil {
+				at[e.Partition] = e.Offset + 1
+			}
+			if !yield(Entry[T]{Event: e, Cursor: at.String()}, err) {
+				return
+			}
+		}
+	}
+}
+
 // ReadBackward yields the events before the offsets in before, and ends with the oldest that are retained. If
 // before is nil, it begins with the latest events of all partitions. It merges the partitions by the times of
 // their events. It waits as Read does.

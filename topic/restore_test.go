@@ -132,6 +132,34 @@ func TestReaderIsToldOfRestore(t *testing.T) {
 	}
 }
 
+func TestFollowResumesAfterCursor(t *testing.T) {
+	log := topic.New[item]("log", topic.Options{Partitions: 3})
+	bubble(t, single(log), func(t *testing.T, c cluster) {
+		publish(t, log, c, 0, 1, 0)
+		b := save(t, c)
+		publish(t, log, c, 1, 8, 0)
+		var cursor string
+		var got []int
+		for range 9 {
+			e := must(testenv.First(log.Follow(t.Context(), c, cursor)))
+			cursor = e.Cursor
+			got = append(got, e.Value.N)
+		}
+		slices.Sort(got)
+		wantNumbers(t, 0, 1, 2, 3, 4, 5, 6, 7, 8)(got, nil)
+		if want := must(log.Describe(t.Context(), c)).End().String(); cursor != want {
+			t.Errorf("got the last cursor %q, want %q", cursor, want)
+		}
+
+		c = chainmailtest.New(t, single(log))
+		b.restore(t, c, overwrite)
+		_, err := testenv.First(log.Follow(t.Context(), c, cursor))
+		wantError(t, err, rpc.ErrCompacted)
+		_, err = testenv.First(log.Follow(t.Context(), c, "1-17"))
+		wantError(t, err, rpc.ErrRejected)
+	})
+}
+
 // The saved offsets follow an earlier gap, so they are above the time of the new cluster.
 func TestReaderIsToldOfRestoreWithLateClock(t *testing.T) {
 	log := topic.New[item]("log", topic.Options{Partitions: 1})
