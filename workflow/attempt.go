@@ -147,7 +147,6 @@ func (t *turn) endAttempt(a *attempt) *fault {
 		return nil
 	case a.result.Code == 0:
 		t.host.Count(eventStepSucceeded)
-		s.Writer = t.writerOf(a)
 		// The function may have continued with this result already.
 		if stored := t.endStep(a.name, s, a.result); stored.Result.isLost() && !t.Run.HasOutcome {
 			return resultIsLost(a.name, stored)

@@ -25,7 +25,6 @@ const (
 	stepOverhead  = 288
 	openOverhead  = 256 // in addition: a tag and a reminder
 	entryOverhead = 128 // of a signal, an answer or a parent
-	writerBytes   = 16  // of step.Writer; less than openOverhead, which an ended step no longer needs
 	// minResultBytes are reserved for the result or the error of each step.
 	minResultBytes = 192
 )
@@ -34,9 +33,6 @@ const (
 func (s *step) size(name string) int {
 	n := stepOverhead + len(name) + len(s.Signals) + len(s.Case) + len(s.Type) + len(s.Key) + len(s.Method)
 	n += len(s.Body) + len(s.Checksums)
-	if s.Writer != 0 {
-		n += writerBytes
-	}
 	if isCompensation(name) {
 		n += entryOverhead + len(name) // in state.Compensations
 	}

@@ -26,7 +26,7 @@ func TestSizesAreUpperBounds(t *testing.T) {
 		}
 	}
 	for _, s := range []step{
-		{Kind: KindStep, Attempts: number, Failures: number, Writer: math.MaxUint64, Type: text, Method: text, Body: text},
+		{Kind: KindStep, Attempts: number, Failures: number, Type: text, Method: text, Body: text},
 		{Kind: KindChild, Type: text, Key: text, Method: text, Body: text, Checksums: text,
 			HasUndo: true, SendsResult: true},
 		{Kind: KindFirst, Signals: text, Case: text, SignalNumber: number},

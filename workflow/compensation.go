@@ -149,9 +149,6 @@ func NewUndoFunc[T any](name string, f func(ctx context.Context, stepID string, 
 // With returns the compensation that calls the function with arg.
 func (u *UndoFunc[T]) With(arg T) Compensation {
 	body, err := encodeValue(&arg)
-	if err == nil {
-		body = string(fieldsOf(u.argument).Mark([]byte(body)))
-	}
 	return Compensation{step: step{Kind: KindStep, Method: u.name, Body: body}, err: err, function: u}
 }
 

@@ -23,9 +23,9 @@
 // numbers belong into a [Step]. Deferred functions run each time the run stops to wait, in all branches at once.
 // Use a [Compensation] for cleanup.
 //
-// Steps are found by name, not by position. A new program may add, remove and reorder them while runs are
-// under way. An added step also runs in old runs that have passed its place, unless the function checks
-// [Version]. A name has 1 to 256 bytes, and may be used once in a run.
+// Steps are found by name. A new program may change those that a run has not reached, and may remove and
+// reorder those that it has left behind. A run that has passed the place of an added or renamed step is
+// paused, unless the function checks [Version]. A name has 1 to 256 bytes, and may be used once in a run.
 //
 // # Statuses
 //
@@ -35,10 +35,10 @@
 //	                     +--> compensating --> failed, canceled
 //
 // A run is paused if its program is wrong: after a panic, a function that blocks outside a step, a name that
-// is used twice, a message that differs in a replay, a result that cannot be decoded, a full history, or a
-// compensation that fails. A paused run begins nothing, and still stores the results of the steps that have
-// begun. It is tried again after 5 s, and then at growing intervals of up to 15 minutes, so a corrected
-// program resumes it.
+// is used twice, a message that differs in a replay, a result that cannot be decoded with all its set fields,
+// a full history, or a compensation that fails. A paused run begins nothing, and still stores the results of
+// the steps that have begun. It is tried again after 5 s, and then at growing intervals of up to 15 minutes,
+// so a corrected program resumes it.
 //
 // Where a retry could do harm, the run waits for [Workflow.Resume] instead: if it was interrupted 10 times in
 // quick succession and may be killing its process, if the last attempt of a step has panicked, if the

@@ -286,9 +286,11 @@ func (s *scenario) operate(d time.Duration) (haveEnded bool) {
 				s.resumed[id] = true
 				must(0, s.flow.Resume(ctx, s.cluster, id))
 			}
-			// The second program adds steps without a new Version. Beside running branches, that
-			// pauses a run again after each Resume.
-			if h.Status == workflow.Paused && s.isDeployed.Load() && strings.Contains(h.Error, "is new") {
+			// The second program adds steps without a new Version. That pauses a run again after each Resume.
+			if h.Status == workflow.Paused && strings.Contains(h.Error, "is new") {
+				if !s.isDeployed.Load() || s.sharesVariables {
+					s.Errorf("run %s is paused, although its program has not changed: %s", id, h.Error)
+				}
 				must(0, s.flow.Cancel(ctx, s.cluster, id))
 			}
 			for _, step := range h.Steps {

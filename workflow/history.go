@@ -29,8 +29,9 @@ type request struct {
 	delay    time.Duration                      // of a wait; 0: no limit; negative: it is over at once
 	futures  []*branch                          // of a First
 
-	branch *branch // that waits for the step
-	ended  step    // its entry in the history, once it has ended
+	branch   *branch // that waits for the step
+	position uint64  // replay.position when the branch has asked for it
+	ended    step    // its entry in the history, once it has ended
 }
 
 // beginStep adds a step to the history together with its compensation, and sends its message.

@@ -51,7 +51,7 @@ type replay struct {
 type loaded struct {
 	run         header
 	input       string
-	history     map[string]step
+	history     map[string]step // the steps that the replay has not asked for yet
 	parentTypes map[string]bool
 }
 
@@ -70,8 +70,12 @@ const (
 	watchdogTimeout = 30 * time.Second
 )
 
+// newStepHint ends the reason of a pause at a step that the history does not have at that place.
+const newStepHint = "finish the rollout, or keep the former steps for runs of this Version"
+
 func (s *state) loadForReplay() loaded {
 	l := loaded{s.Run, s.Input, maps.Collect(s.Steps.All()), map[string]bool{}}
+	maps.DeleteFunc(l.history, func(name string, _ step) bool { return isCompensation(name) })
 	for _, parent := range s.Parents.All() {
 		l.parentTypes[parent.Type] = true
 	}
@@ -227,6 +231,9 @@ func (x *replay) advance(t *turn, next *round) *fault {
 // advanceStep begins or continues one step. s is its entry in the history, or zero if it has none.
 func (x *replay) advanceStep(t *turn, r *request, s step, next *round) (f *fault) {
 	if s.Status == "" {
+		if former := x.displacedStep(t, r); former != "" {
+			return faultf("step %q is new, and the run has taken step %q at or after its place; %s", r.name, former, newStepHint)
+		}
 		if s, f = t.beginStep(r); f != nil {
 			return f
 		}
@@ -246,6 +253,23 @@ func (x *replay) advanceStep(t *turn, r *request, s step, next *round) (f *fault
 		return f
 	}
 	return nil
+}
+
+// displacedStep returns the name of a step that the run has begun at or after the place of the new step r, and
+// that the replay has not asked for, or "". All branches must be blocked, so that none is about to ask.
+//
+// header.Passed does not suffice. It stays behind while a step cannot begin, and is reset when one is
+// deleted or reopened. A new program is likely to arrive just then.
+func (x *replay) displacedStep(t *turn, r *request) string {
+	// Such a run retries failed steps, so it meets them before those that have followed; see reopenFailedSteps.
+	mayBeRetry := isCompensationTag(t.Origin.Starter)
+	for name, s := range x.history {
+		isAlike := s.Kind == r.step.Kind && s.Method == r.step.Method && r.checksums.changedField(s.Checksums) == ""
+		if s.Number > r.position && (!mayBeRetry || isAlike && !s.isWait()) {
+			return name
+		}
+	}
+	return ""
 }
 
 // unblock passes a step that has ended to the branch that waits for it, if r is of this replay.
@@ -383,13 +407,13 @@ func (x *replay) lookUp(r *request) step {
 		x.pause("the name of step %q begins with %q, which is reserved for compensations", r.name, undoPrefix)
 	case x.names[r.name]:
 		x.pause("the name %q is used for two steps; in a loop, add the index to it", r.name)
-	case !isRecorded && x.position() < x.run.Passed && len(x.ready)+len(x.ended)+len(x.blocked) > 0:
-		// The other branches would run ahead of this one, and might see other values of shared variables.
-		x.pause("step %q is new, and the run has passed its place while other branches were running; "+
-			"raise Options.Version, and take the step only if Version is the new one", r.name)
+	case !isRecorded && x.position() < x.run.Passed:
+		// The run may have done its work under another name. And other branches would run ahead of this
+		// one, and might see other values of shared variables.
+		x.pause("step %q is new, and the run has passed its place; %s", r.name, newStepHint)
 	case !isRecorded:
 	case s.Kind != want.Kind || s.Kind == KindAwait && s.Signals != want.Signals:
-		x.pause("step %q was recorded as another kind of step, or for another signal; give it a new name", r.name)
+		x.pause("step %q was recorded as another kind of step, or for another signal; restore it, or test Version", r.name)
 	case s.isMessage() && (s.target() != want.target() || s.Method != want.Method):
 		x.pause("step %q was sent to %s of %s, and is now for %s of %s; choose the receiver in a Step, or test Version",
 			r.name, s.Method, s.target(), want.Method, want.target())
@@ -401,6 +425,7 @@ func (x *replay) lookUp(r *request) step {
 		}
 	}
 	x.names[r.name] = true
+	delete(x.history, r.name)
 	return s
 }
 
@@ -408,6 +433,7 @@ func (x *replay) lookUp(r *request) step {
 func (x *replay) await(r *request) step {
 	r.ended = x.lookUp(r)
 	r.branch = x.current
+	r.position = x.position()
 	if r.ended.Status.HasEnded() {
 		x.enqueue(r)
 	} else {

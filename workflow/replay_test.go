@@ -137,14 +137,14 @@ func quoting[Quote any](quote Quote) *flow {
 
 func TestReplayNoticesARenamedFieldOfAResult(t *testing.T) {
 	type stored struct{ Cents, Tax int }
-	w := quoting(stored{7, 1})
+	w := quoting(stored{Cents: 7})
 	var d deployment
 	run(t, d.options(), func(t *testing.T, c cluster, _ *world) {
 		must(0, w.Start(t.Context(), c, "a", ""))
 		wantStatus(t, c, w, "a", workflow.Waiting, "sleeps")
 		d.deploy(c, quoting(struct{ Amount, Tax int }{}))
 		c.Skip(day)
-		wantStatus(t, c, w, "a", workflow.Paused, "lacks the field Amount")
+		wantStatus(t, c, w, "a", workflow.Paused, `sets the field "[].Cents"`)
 		d.deploy(c, quoting(struct{ Cents int }{}))
 		must(0, w.Resume(t.Context(), c, "a"))
 		want(t, "the output", must(w.Result(t.Context(), c, "a")), "[{7}]")
@@ -193,4 +193,89 @@ func TestStepAddedBesideOtherBranchesPausesTheRun(t *testing.T) {
 		wantStatus(t, c, w, "a", workflow.Succeeded, "")
 		want(t, "the items", strings.Join(slices.Sorted(slices.Values(world.steps)), ""), "01234567")
 	}, w)
+}
+
+// scripted returns a workflow that takes the steps which scripts has for the ID of a run. The first letter
+// of a name is the kind of its step.
+func scripted(scripts map[string]string) *flow {
+	return workflow.New("scripted", func(ctx workflow.Context, _ string) (string, error) {
+		id := workflow.ID(ctx)
+		for name := range strings.FieldsSeq(scripts[id]) {
+			step := func() (int, error) {
+				return workflow.Step(ctx, name, func(ctx context.Context) (int, error) {
+					return note.Ask(ctx, actor.Node(ctx), id, name)
+				})
+			}
+			switch name[0] {
+			case 's':
+				must(step())
+			case 'p':
+				must(workflow.Go(ctx, step).Wait())
+			case 'c':
+				must(workflow.Call(ctx, name, note, id, "call"))
+			case 'k':
+				must(workflow.Child(ctx, name, parcel, "", "child"))
+			case 'z':
+				workflow.Sleep(ctx, name, time.Second)
+			case 'a':
+				must(workflow.Await(ctx, name, approved, 0))
+			case 'l': // its result is lost until the world is fixed, so Resume repeats it
+				must(workflow.Step(ctx, name, func(ctx context.Context) ([]byte, error) {
+					if actor.Dependency[*world](ctx).isFixed.Load() {
+						return nil, nil
+					}
+					return make([]byte, 1<<20), nil
+				}))
+			}
+		}
+		return "", nil
+	}, options)
+}
+
+// A run waits in the step "a" when the program changes. If that pauses it, it goes on by itself after a rollback.
+func TestRunPausesAtAStepThatItsHistoryLacks(t *testing.T) {
+	cases := map[string]struct{ before, after, pausesAt, effects string }{
+		"renamed step":            {"s1 a", "s2 a", "s2", "s1"},
+		"renamed call":            {"c1 a", "c2 a", "c2", "call"},
+		"renamed child":           {"k1 a", "k2 a", "k2", ""},
+		"renamed sleep":           {"z1 a", "z2 a", "z2", ""},
+		"renamed open await":      {"s1 a", "s1 a2", "a2", "s1"},
+		"renamed branch":          {"p1 a", "p2 a", "p2", "p1"},
+		"renamed before a repeat": {"s1 l a", "s2 l a", "s2", "s1"},
+		"added before a repeat":   {"s1 l a", "s1 c1 l a", "c1", "s1"},
+		"added":                   {"s1 a", "s2 s1 a", "s2", "s1"},
+		"moved before the wait":   {"s1 a s2", "s1 s2 a", "s2", "s1 s2"},
+		"added after the wait":    {"s1 a", "s1 a s2", "", "s1 s2"},
+		"removed":                 {"s1 s2 a s3", "s2 a s3", "", "s1 s2 s3"},
+		"reordered":               {"s1 c1 s2 a s3", "s2 s1 a c1 s3", "", "s1 call s2 s3"},
+	}
+	before, after := map[string]string{}, map[string]string{}
+	for id, x := range cases {
+		before[id], after[id] = x.before, x.after
+	}
+	w := scripted(before)
+	var d deployment
+	run(t, d.options(), func(t *testing.T, c cluster, world *world) {
+		for id := range cases {
+			must(0, w.Start(t.Context(), c, id, ""))
+		}
+		c.Skip(2 * time.Second)
+		world.isFixed.Store(true)
+		d.deploy(c, scripted(after), parcel)
+		for id, x := range cases {
+			must(0, approved.Send(t.Context(), c, w, id, ""))
+			must(0, w.Resume(t.Context(), c, id))
+			if x.pausesAt != "" {
+				wantStatus(t, c, w, id, workflow.Paused, fmt.Sprintf("step %q is new", x.pausesAt))
+			} else {
+				wantStatus(t, c, w, id, workflow.Succeeded, "")
+			}
+		}
+		d.deploy(c, w, parcel)
+		for id, x := range cases {
+			must(result(t, c, w, id))
+			want(t, "the effects of "+id, diary(t, c, id), x.effects)
+		}
+		want(t, "the steps of children", world.String(), "child")
+	}, w, parcel)
 }

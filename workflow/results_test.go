@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ type (
 	newPlan struct {
 		Amount int
 		Limit  *int
+		Token  [4]byte // no test sets it, although its encoding looks set
 	}
 )
 
@@ -72,23 +74,20 @@ func ownedBy(c cluster, typ string, member int) string {
 	}
 }
 
-// Only member 0 has the field. It stores the result, and stops.
-func TestRunWaitsWhileAnotherMemberHasAFieldOfAResult(t *testing.T) {
+// Only member 0 has the field. It stores the result, and is rolled back. Then the field returns.
+func TestRunWaitsForAProgramWithTheFieldsOfAResult(t *testing.T) {
 	for name, x := range map[string]struct {
-		kind      workflow.Kind
-		limit     *int
-		isRemoved bool
+		kind  workflow.Kind
+		limit *int
 	}{
-		"step":            {workflow.KindStep, new(0), false},
-		"call":            {workflow.KindCall, new(0), false},
-		"child":           {workflow.KindChild, new(0), false},
-		"removed in step": {workflow.KindStep, new(0), true},
-		"removed in call": {workflow.KindCall, new(0), true},
-		"not set":         {workflow.KindStep, nil, false},
+		"step":    {workflow.KindStep, new(0)},
+		"call":    {workflow.KindCall, new(0)},
+		"child":   {workflow.KindChild, new(0)},
+		"not set": {workflow.KindStep, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w, without := planning(x.kind, oldPlan{1})
-			_, with := planning(x.kind, newPlan{1, x.limit})
+			_, with := planning(x.kind, newPlan{Amount: 1, Limit: x.limit})
 			r := rollout{without}
 			run(t, r.options(), func(t *testing.T, c cluster, _ *world) {
 				r.deploy(c, with, 0)
@@ -96,17 +95,14 @@ func TestRunWaitsWhileAnotherMemberHasAFieldOfAResult(t *testing.T) {
 				receiver := map[workflow.Kind]string{workflow.KindCall: "planner", workflow.KindChild: "child"}[x.kind]
 				must(0, w.Start(t.Context(), c, id, ownedBy(c, cmp.Or(receiver, "order"), 0)))
 				awaitWait(t, c, w, id, "sleeps")
-				c.Stop(0)
+				r.deploy(c, without, 0)
 				c.Skip(time.Minute)
 				if x.limit != nil {
 					awaitSteps(t, c, w, id, workflow.Paused, 0)
 					wantStatus(t, c, w, id, workflow.Paused, `sets the field "Limit"`)
+					r.deploy(c, with, 0)
 				}
-				if x.isRemoved {
-					r.types = without
-				}
-				c.Restart(0)
-				want(t, "has a limit", must(result(t, c, w, id)), fmt.Sprint(x.limit != nil && !x.isRemoved))
+				want(t, "has a limit", must(result(t, c, w, id)), fmt.Sprint(x.limit != nil))
 			})
 		})
 	}
@@ -120,12 +116,13 @@ func TestOldOwnerReturnsNoOutputWithoutAField(t *testing.T) {
 		r.deploy(c, []actor.Registered{w}, 0)
 		id := ownedBy(c, "plan", 0)
 		must(w.Run(t.Context(), c, id, none{}))
-		c.Stop(0)
+		r.deploy(c, []actor.Registered{old}, 0)
 		ctx, done := context.WithTimeout(t.Context(), time.Second)
 		defer done()
 		_, err := w.Result(ctx, c, id)
 		wantError(t, err, context.DeadlineExceeded)
-		c.Restart(0)
+		want(t, fmt.Sprintf("%q names the field", err), strings.Contains(fmt.Sprint(err), `the field "Limit"`), true)
+		r.deploy(c, []actor.Registered{w}, 0)
 		want(t, "has a limit", must(w.Result(t.Context(), c, id)).Limit != nil, true)
 	})
 }

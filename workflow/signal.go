@@ -124,7 +124,7 @@ func (u Update[T, A]) Into(request **Request[T, A]) Case {
 // would drop a field: the run may have moved from a member with a newer program.
 func (x *replay) decodeSignal(s AnySignal, name string, taken *step, v any) {
 	if err := x.def.signals[s.Name()].send.DecodeStored(x.host, []byte(taken.Result.Value), v); err != nil {
-		x.pause("the result of step %q: %v; restore its type, or give the step a new name", name, err)
+		x.pause("the result of step %q: %v; restore its type", name, err)
 	}
 }
 

@@ -109,6 +109,7 @@ type header struct {
 
 	// Passed is above the EndNumber of each step after which the function has begun all steps that it
 	// asked for. A step that a replay meets there and that is not in the history comes from a new program.
+	// It may be too low; see replay.displacedStep.
 	Passed uint64 `json:"Passed,omitempty"`
 
 	// Once Pivot is set, a cancellation sets LateCancelCode in place of CancelCode.
@@ -247,8 +248,6 @@ type step struct {
 
 	Attempts int `json:"Attempts,omitempty"` // of a Step: those begun, and those that have failed
 	Failures int `json:"Failures,omitempty"`
-	// Writer is the host.Turn.StartNumber of the process that has encoded the result of a Step, if that has fields.
-	Writer uint64 `json:"Writer,omitempty"`
 
 	// These belong to an Await or a First.
 	Signals      string `json:"Signals,omitempty"`   // the names that it waits for, separated by blanks

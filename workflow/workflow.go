@@ -211,8 +211,7 @@ func adapt[In, Out any](f func(Context, In) (Out, error)) func(Context, string) 
 			if !ok {
 				ctx.x.pause("ContinueAsNew got a %T, and the workflow takes a %T", next.input, in)
 			}
-			body := ctx.x.def.start.Fields().Mark([]byte(ctx.x.encodeOrPause("the input of ContinueAsNew", in)))
-			return ending{result: result{Value: string(body)}, continuesAsNew: true}
+			return ending{result: result{Value: ctx.x.encodeOrPause("the input of ContinueAsNew", in)}, continuesAsNew: true}
 		}
 		if err != nil {
 			for parent := range ctx.x.parentTypes {
@@ -274,23 +273,26 @@ const pollPause = 100 * time.Millisecond
 
 // longPoll repeats a query of a run until its answer is not nil, also while the run is unavailable.
 func longPoll[Req, Resp any](ctx context.Context, a actor.Asker, m *actor.Method[Req, *Resp], id string, req Req) (*Resp, error) {
+	var cause string // of the last wait
 	for ctx.Err() == nil {
 		switch answer, err := m.Ask(ctx, a, id, req); {
 		case err == nil && answer != nil:
 			return answer, nil
 		case err == nil: // the long poll has timed out
+			cause = ""
 		case !rpc.ClassOf(err).Transient() || errors.Is(err, rpc.ErrClosed):
 			return nil, err
-		default:
+		case ctx.Err() == nil:
+			cause = fmt.Sprintf(" (%v)", err)
 			syncx.Sleep(ctx, pollPause)
 		}
 	}
-	return nil, fmt.Errorf("wait for run %s/%s: %w", host.MethodOf(m).Type().Name, id, ctx.Err())
+	return nil, fmt.Errorf("wait for run %s/%s%s: %w", host.MethodOf(m).Type().Name, id, cause, ctx.Err())
 }
 
 // Result waits until a run has ended, and returns its output. If the run has not succeeded, the error is an
-// *Error. Result also waits while the run is paused or its key is unavailable. If ctx ends first, the error
-// matches that of ctx, and the run continues.
+// *Error. Result also waits while the run is paused, its key is unavailable, or its owner lacks a field that the
+// output sets. If ctx ends first, the error matches that of ctx, and the run continues.
 func (w *Workflow[In, Out]) Result(ctx context.Context, a actor.Asker, id string) (out Out, _ error) {
 	o, err := longPoll(ctx, a, w.result, id, actor.None{})
 	if err != nil {
@@ -329,8 +331,8 @@ func (w *Workflow[In, Out]) Terminate(ctx context.Context, a actor.Asker, id str
 	return err
 }
 
-// Resume makes a paused run continue now. A waiting run is replayed, so that it notices if a new program has
-// removed the step that it waits in. It also asks its children and limits again, which is needed after a
+// Resume makes a paused run continue now. A waiting run is replayed, so that it notices at once what a new
+// program has changed. It also asks its children and limits again, which is needed after a
 // restore of single keys or a declared loss. A Step whose result could not be stored runs again, with the same
 // StepID.
 func (w *Workflow[In, Out]) Resume(ctx context.Context, a actor.Asker, id string) error {
@@ -375,7 +377,7 @@ func (w *Workflow[In, Out]) List(ctx context.Context, a actor.Asker, prefix stri
 func encodeValue(v any) (string, error) {
 	b, err := actor.CBOR.Marshal(v)
 	if err == nil && v != nil { // an interceptor may have left out the function of a Step
-		b = fieldsOf(reflect.TypeOf(v)).MarkSet(b)
+		b = fieldsOf(reflect.TypeOf(v)).Mark(b)
 	}
 	return string(b), cmp.Or(err, checkSize(b))
 }

@@ -279,7 +279,7 @@ func TestFailedCompensationPausesTheRun(t *testing.T) {
 	}, w)
 }
 
-// A new program adds, removes and reorders steps. Another one cannot decode a result, and is rolled back.
+// A new program removes and reorders steps. Another one cannot decode a result, and is rolled back.
 func TestNewProgramFinishesOldRuns(t *testing.T) {
 	program := func(version int, steps string) *flow {
 		o := options
@@ -320,8 +320,8 @@ func TestNewProgramFinishesOldRuns(t *testing.T) {
 			deploy(wrong)
 			wantStatus(t, c, w, "1", workflow.Paused, why)
 		}
-		deploy(program(2, "new c a"))
-		want(t, "output", must(result(t, c, w, "1")), "newca1")
+		deploy(program(2, "c a"))
+		want(t, "output", must(result(t, c, w, "1")), "ca1")
 		wantStatus(t, c, w, "2", workflow.Failed, "declined")
 		want(t, "compensations", diary(t, c, "2"), "undone")
 		for step, ids := range world.ids {
@@ -510,17 +510,21 @@ func TestDefinitionErrors(t *testing.T) {
 	}
 }
 
-// A step that a new program has renamed releases its slot, which the renamed step needs.
-func TestRenamedStepFreesItsSlot(t *testing.T) {
+// A step that a new program has removed releases its slot, which a later step needs.
+func TestRemovedStepFreesItsSlot(t *testing.T) {
 	limit := workflow.NewLimit("service", 1)
-	program := func(step string) *flow {
+	program := func(version string) *flow {
 		return workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
-			return workflow.Step(ctx, step, func(ctx context.Context) (string, error) {
-				if step == "old" {
-					<-ctx.Done()
-				}
-				return step, nil
-			}, limit)
+			if version == "old" {
+				workflow.Go(ctx, func() (none, error) {
+					return workflow.Step(ctx, "old", func(ctx context.Context) (none, error) {
+						<-ctx.Done()
+						return none{}, ctx.Err()
+					}, limit)
+				})
+			}
+			workflow.Sleep(ctx, "wait", time.Minute)
+			return visit(ctx, "new", limit)
 		}, options)
 	}
 	w := program("old")

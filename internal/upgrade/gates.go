@@ -37,10 +37,6 @@ const SharedClaims = 2
 // which its attempts may still run, and asks them before it compensates.
 const AbandonedAttempts = 2
 
-// ResultWriters is the cluster version from which a run of a workflow stores which process has encoded
-// the result of a step.
-const ResultWriters = 2
-
 // OrderedPins is the cluster version from which Raft refuses a delayed report that a member has no
 // pinned keys. An older member would apply it.
 const OrderedPins = 2

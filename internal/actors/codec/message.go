@@ -51,17 +51,7 @@ func NewMessage(c Codec, t reflect.Type) *Message {
 // Mark rewrites a message that the codec has just encoded, so that it shows which fields are set. It
 // marks those that only look unset, such as a pointer to 0. It leaves out those that only look set,
 // such as a zero UUID. Decoders notice neither. Most messages have no such field, and stay as they are.
-func (m *Message) Mark(body []byte) []byte { return m.mark(body, omitUnset) }
-
-// MarkSet is Mark, but leaves out no field. DecodeUnregistered needs all to notice a new name.
-func (m *Message) MarkSet(body []byte) []byte { return m.mark(body, keepUnset) }
-
-// unsetRule says what happens to a field that only looks set.
-type unsetRule bool
-
-const omitUnset, keepUnset unsetRule = true, false
-
-func (m *Message) mark(body []byte, rule unsetRule) []byte {
+func (m *Message) Mark(body []byte) []byte {
 	o, isAmbiguous := m.outline()
 	if !isAmbiguous || o == nil {
 		return body
@@ -71,9 +61,6 @@ func (m *Message) mark(body []byte, rule unsetRule) []byte {
 		for _, e := range all {
 			isClear := e.field == nil || e.field.isStruct || e.isUnset == looksUnset(o.syntax, e.value)
 			if !isClear && e.isUnset {
-				if rule == keepUnset {
-					kept = append(kept, e)
-				}
 				continue
 			}
 			if !isClear {
@@ -83,12 +70,6 @@ func (m *Message) mark(body []byte, rule unsetRule) []byte {
 		}
 		return kept
 	})
-}
-
-// HasFields reports whether Dropped can find anything in CBOR or JSON.
-func (m *Message) HasFields() bool {
-	o, _ := m.outline()
-	return o != nil
 }
 
 // Unmark is the inverse of Mark.

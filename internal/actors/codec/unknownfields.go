@@ -2,11 +2,7 @@ package codec
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -274,57 +270,4 @@ func (f *Merger) has(m map[rawKey]rawValue, name rawKey) bool {
 		}
 	}
 	return false
-}
-
-// strictDecoder refuses a field that the target lacks.
-var strictDecoder = func() cbor.DecMode {
-	options := cborOptions
-	options.ExtraReturnErrors = cbor.ExtraDecErrorUnknownField
-	mode, _ := options.DecMode()
-	return mode
-}()
-
-// DecodeUnregistered decodes CBOR that another program may have stored, and whose type no member
-// registers, such as the result of a workflow's step. It fails if the data has a field that v lacks, and
-// lacks one that v has. The field may have been renamed, and its value would silently be zero.
-func DecodeUnregistered(data []byte, v any) error {
-	err := strictDecoder.Unmarshal(bytes.Clone(data), v)
-	if _, hasUnknown := errors.AsType[*cbor.UnknownFieldError](err); !hasUnknown {
-		return err
-	}
-	if name := absentField(reflect.TypeOf(v), data); name != "" {
-		return fmt.Errorf("it lacks the field %s, and has one that is gone; if that was renamed, keep its name in the tag cbor", name)
-	}
-	reflect.ValueOf(v).Elem().SetZero()
-	return CBOR.Unmarshal(data, v)
-}
-
-// absentField returns the name of a field, at any depth of t, that the CBOR in data does not have, or "".
-func absentField(t reflect.Type, data []byte) (name string) {
-	switch kind := t.Kind(); {
-	case data == nil || HasOwnEncoding(CBOR, t):
-	case kind == reflect.Pointer:
-		return absentField(t.Elem(), data)
-	case kind == reflect.Struct:
-		stored := cborMerger.fields(data) // nil for a nil pointer
-		declared, _ := EncodedFields(CBOR, t)
-		for _, field := range slices.Sorted(maps.Keys(declared)) {
-			value, isStored := stored[cborMerger.key(field)]
-			if !isStored && stored != nil {
-				return field
-			}
-			name = cmp.Or(name, absentField(declared[field], value))
-		}
-	case kind == reflect.Map:
-		for _, value := range cborMerger.fields(data) {
-			name = cmp.Or(name, absentField(t.Elem(), value))
-		}
-	case kind == reflect.Slice || kind == reflect.Array:
-		var values []rawValue
-		_ = cborMerger.split(data, &values) // bytes are no list, and have no fields
-		for _, value := range values {
-			name = cmp.Or(name, absentField(t.Elem(), value))
-		}
-	}
-	return name
 }

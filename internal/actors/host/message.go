@@ -31,13 +31,10 @@ func (m *Method) Encode(v any) ([]byte, error) {
 // EncodeAnswer encodes the answer that v points to. ctx is that of the handler.
 func (m *Method) EncodeAnswer(ctx context.Context, v any) ([]byte, error) {
 	body, err := m.d.Encode(v)
-	switch t := Current(ctx); {
-	case err != nil || t == nil || t.received == nil || t.received.ReplyTo == "":
+	if t := Current(ctx); err != nil || t == nil || t.received == nil || t.received.ReplyTo == "" {
 		return body, err
-	case protocol.IsInternal(t.received.ReplyTo): // a run of a workflow stores it
-		return m.answerFields.MarkSet(body), nil
 	}
-	return m.answerFields.Mark(body), nil // it is the message of the method ReplyTo
+	return m.answerFields.Mark(body), nil // it is the message of the method ReplyTo, or a run stores it
 }
 
 // reserveDecoded takes memory for decoding a message from outside the program, or refuses the message. The caller

@@ -2,7 +2,8 @@
 //
 // A package lists the fields that cluster version N has added in testdata/fields-N.txt, one in a
 // line. The lines have encoded names, so they stay the same when a tagged field or a type is
-// renamed. Never change the file of a released version.
+// renamed. Never change the file of a released version. A field that no reader needs any more is
+// listed again with a leading "-". Its name must not be used again.
 package formats
 
 import (
@@ -30,7 +31,7 @@ func Check(t *testing.T, types map[string]reflect.Type) {
 	for name, typ := range types {
 		addFields(unlisted, name, typ, nil)
 	}
-	for version := 1; version <= upgrade.Supported().Newest; version++ {
+	for version := upgrade.Supported().Newest; version >= 1; version-- {
 		file := fmt.Sprintf("testdata/fields-%d.txt", version)
 		text, err := os.ReadFile(file)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -38,6 +39,13 @@ func Check(t *testing.T, types map[string]reflect.Type) {
 		}
 		for line := range strings.Lines(string(text)) {
 			field := strings.TrimSpace(line)
+			if dropped, ok := strings.CutPrefix(field, "-"); ok {
+				if unlisted[dropped] {
+					t.Errorf("%s: stored data may have %q with its former meaning; choose another name", file, dropped)
+				}
+				unlisted[dropped] = true // an earlier file lists it
+				continue
+			}
 			if !unlisted[field] {
 				t.Errorf("%s: stored data or older members have %q; keep it, and add another field", file, field)
 			}
