@@ -43,6 +43,7 @@ const ingestedBytes = 256 << 10
 
 func TestWhole(t *testing.T) {
 	testenv.SkipIfShort(t)
+	defer debug.SetGCPercent(debug.SetGCPercent(300)) // a run allocates gigabytes, and keeps little
 	ran, swaps := 0, map[string]int{}
 	run := func(seed uint64) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

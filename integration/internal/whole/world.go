@@ -152,7 +152,30 @@ func (w *world) newMember(id, host string) *member {
 
 // startNode starts a process of m with the settings of member i. The model does not learn of it.
 func (w *world) startNode(i int, m *member) (*chainmail.Node, error) {
-	return w.net.Start(m.host, func(c *chainmail.Config) { w.configure(i, m, c) })
+	if !w.script.hasTinyMemory() || !w.script.Durable {
+		return w.net.Start(m.host, func(c *chainmail.Config) { w.configure(i, m, c) })
+	}
+	memory := new(shrinkingMemory)
+	node, err := w.net.Start(m.host, func(c *chainmail.Config) {
+		w.configure(i, m, c)
+		machine.Of(c).Memory = memory
+	})
+	if err != nil {
+		return nil, err
+	}
+	memory.isTiny.Store(true)
+	return node, node.Admin().SetLimits(w.script.Limits)
+}
+
+// shrinkingMemory is testenv.TinyMemory for all accounts but the block cache, whose size is fixed at the
+// start. Without that cache, Pebble would take a third of a run's processor time.
+type shrinkingMemory struct{ isTiny atomic.Bool }
+
+func (m *shrinkingMemory) Usage() (used, limit uint64) {
+	if m.isTiny.Load() {
+		return testenv.TinyMemory{}.Usage()
+	}
+	return 0, 32 << 20 // memtables of 1 MiB, so that a run still has many flushes and compactions
 }
 
 func (w *world) configure(i int, m *member, c *chainmail.Config) {
@@ -501,7 +524,7 @@ func (d *disk) Write(file string, write func() error) error {
 
 // Space reports less than the store's reserve while the disk is full.
 func (d *disk) Space() (free, capacity uint64) {
-	const diskBytes = 64 << 30
+	const diskBytes = 1 << 30 // on a larger disk, Pebble would preallocate 35 MiB for each WAL
 	if d.isFull.Load() || d.smallDir != "" && hasArchive(d.smallDir) {
 		return 1 << 20, diskBytes
 	}
