@@ -66,7 +66,7 @@ func (s *Self) awaitReplicas(ctx context.Context, types []string) error {
 		if len(types) > 0 && !isRestored {
 			continue
 		}
-		if _, err := s.Scanner.List(ctx, raw.ListQuery{Type: typ}); err != nil {
+		if _, err := s.Scanner.List(ctx, raw.ListQuery{Type: typ, Prefix: "\x00"}); err != nil { // it needs no key
 			return err
 		}
 	}
