@@ -2,8 +2,6 @@ package workflow
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -16,6 +14,7 @@ import (
 // asked for it, so that a pause does not discard its result.
 type attempt struct {
 	*request
+	id       string // the StepID
 	nonce    uint64 // of its run
 	count    int    // step.Attempts
 	metadata string
@@ -31,11 +30,6 @@ type attempt struct {
 	result      result
 	hasTimedOut bool // the function may still be running
 	hasWaited   bool // see execution.awaitEarlier
-}
-
-func stepID(h *host.Turn, nonce uint64, name string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %d %q", h.Type().Name, h.Key(), nonce, name))
-	return hex.EncodeToString(sum[:16])
 }
 
 // run calls the function, and returns its result. At the attempt's timeout, it fails without
@@ -74,7 +68,7 @@ func (a *attempt) run(ctx context.Context, h *host.Turn) result {
 
 // call calls the function through the interceptors, and encodes what it returns.
 func (a *attempt) call(ctx context.Context, h *host.Turn) result {
-	ctx = context.WithValue(withMetadata(ctx, a.metadata), stepIDKey{}, stepID(h, a.nonce, a.name))
+	ctx = context.WithValue(withMetadata(ctx, a.metadata), stepIDKey{}, a.id)
 	var value any
 	err := h.Intercept(ctx, "step:"+a.name, func(ctx context.Context) (err error) {
 		value, err = a.function(ctx)
@@ -114,6 +108,10 @@ func (t *turn) beginAttempt(r *request, s step) (*attempt, *fault) {
 		delete(t.repeats, r.name)
 		s.Due = t.remind(stepReminder+r.name, outcomeTimeout)
 	}
+	id, f := t.Run.stepID(t.def.typ.Name, t.host.Key(), r.name)
+	if f != nil {
+		return nil, f
+	}
 	s.Status = Running
 	s.Attempts++
 	t.notePivot(r)
@@ -124,7 +122,7 @@ func (t *turn) beginAttempt(r *request, s step) (*attempt, *fault) {
 		t.Run.Member = t.host.Member()
 	}
 	t.putStep(r.name, s)
-	a := &attempt{request: r, nonce: t.Run.Nonce, count: s.Attempts, metadata: t.Metadata, end: func() {}}
+	a := &attempt{request: r, id: id, nonce: t.Run.Nonce, count: s.Attempts, metadata: t.Metadata, end: func() {}}
 	a.isAwaited.Store(s.IsCanceled)
 	if s.Attempts > 1 && isForwardStep(r.name) {
 		a.earlier = t.abandonedMembers()

@@ -135,11 +135,8 @@ func NewUndoFunc[T any](name string, f func(ctx context.Context, stepID string, 
 	}
 	u.call = func(ctx context.Context, stepID, argument string) error {
 		var arg T
-		if err := actor.CBOR.Unmarshal([]byte(argument), &arg); err != nil {
+		if err := decodeValue(host.Current(ctx).Type(), argument, &arg); err != nil {
 			panic(fmt.Errorf("the argument of %s: %w; restore its type", name, err)) // pauses the run
-		}
-		if path := fieldsOf(u.argument).Dropped([]byte(argument), &arg, nil); path != "" {
-			panic(fmt.Errorf("the argument of %s sets the field %q, which this program lacks; restore its type", name, path))
 		}
 		return f(ctx, stepID, arg)
 	}
@@ -313,7 +310,8 @@ func (t *turn) attemptCompensation() (*attempt, *fault) {
 		return nil, faultf("compensation %q needs %q in Options.UndoFuncs, which member %s lacks; restore it, or skip it",
 			name, undo.Method, t.host.Member())
 	}
-	undone := stepID(t.host, t.Run.Nonce, strings.TrimPrefix(name, undoPrefix))
+	// If this ID is ambiguous, so is that of the compensation, and beginAttempt returns the fault.
+	undone, _ := t.Run.stepID(t.def.typ.Name, t.host.Key(), strings.TrimPrefix(name, undoPrefix))
 	return t.beginAttempt(&request{name: name, stepOptions: u.options, function: func(ctx context.Context) (any, error) {
 		return &actor.None{}, u.call(ctx, undone, undo.Body)
 	}}, undo)
@@ -333,6 +331,9 @@ func (s *state) retryCompensation() {
 // skip gives up the current compensation, or the wait for a step before it. The operator names it, so
 // that a repeated or late request does not skip the next one.
 func (t *turn) skip(name string) error {
+	if goVersion, ok := strings.CutPrefix(name, "keep:"); ok && unicodeOf[goVersion] != "" {
+		return t.Run.keepIDs(goVersion)
+	}
 	if t.skipAttempts(name) {
 		t.host.Warn("an operator stops waiting for an attempt", name)
 		return nil

@@ -296,7 +296,7 @@ func (x *execution) start(a *attempt) {
 			x.awaitEarlier(a)
 		}
 		if x.observer != nil && isCompensation(a.name) { // a replay reports the other steps
-			x.observer.AfterStep(x.host.Member(), stepID(x.host, a.nonce, a.name))
+			x.observer.AfterStep(x.host.Member(), a.id)
 		}
 		select {
 		case x.results <- a:

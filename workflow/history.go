@@ -9,7 +9,6 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
-	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 )
 
@@ -20,7 +19,6 @@ type request struct {
 	name string
 	step step // its entry in the history, before it begins
 	stepOptions
-	fields *codec.Message // of its result; nil for a wait or a compensation
 
 	body      string // the message of a Call or a Child
 	checksums checksums

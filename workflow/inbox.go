@@ -92,7 +92,7 @@ func (t *turn) addSignal(name, value string) (Receipt, error) {
 // awaitedSignals returns the names of the signals that open steps wait for.
 func (s *state) awaitedSignals() (names []string) {
 	for _, x := range s.openSteps {
-		names = append(names, strings.Fields(x.Signals)...)
+		names = append(names, strings.FieldsFunc(x.Signals, func(r rune) bool { return r == ' ' })...)
 	}
 	return names
 }
@@ -100,7 +100,7 @@ func (s *state) awaitedSignals() (names []string) {
 // oldestSignal returns the oldest stored signal with one of the names, which are separated by
 // blanks. The name is "" if there is none.
 func (s *state) oldestSignal(names string) (oldest string, number uint64) {
-	for wanted := range strings.FieldsSeq(names) {
+	for wanted := range strings.SplitSeq(names, " ") { // a name may contain the other spaces of Unicode
 		for key := range s.Signals.From(signalKey(wanted, 0)) {
 			if name, n := splitSignalKey(key); name == wanted && (oldest == "" || n < number) {
 				oldest = name

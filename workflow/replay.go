@@ -445,7 +445,8 @@ func (x *replay) await(r *request) step {
 	}
 	x.current.endNumber = max(x.current.endNumber, r.ended.EndNumber)
 	if x.observer != nil {
-		x.observer.AfterStep(x.host.Member(), stepID(x.host, x.run.Nonce, r.name))
+		id, _ := x.run.stepID(x.def.typ.Name, x.host.Key(), r.name)
+		x.observer.AfterStep(x.host.Member(), id)
 	}
 	return r.ended
 }

@@ -13,6 +13,8 @@ import (
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/upgrade"
+	"chainmail/rpc"
 	"chainmail/workflow"
 )
 
@@ -278,4 +280,55 @@ func TestRunPausesAtAStepThatItsHistoryLacks(t *testing.T) {
 		}
 		want(t, "the steps of children", world.String(), "child")
 	}, w, parcel)
+}
+
+// The binaries that begin the runs do not support upgrade.FrozenStepIDs, so the runs are like those of 0.6.1.
+func TestOperatorChoosesAmbiguousStepIDs(t *testing.T) {
+	const emoji = "\U0001fae9" // Go 1.26 does not know it
+	w := workflow.New("order", func(ctx workflow.Context, how string) (string, error) {
+		if how == "ahead" {
+			return workflow.StepIDOf(ctx, "charge"), nil
+		}
+		return workflow.Step(ctx, "charge", func(ctx context.Context) (string, error) { return workflow.StepID(ctx), nil })
+	}, options)
+	released := upgrade.Features
+	defer func() { upgrade.Features = released }()
+	upgrade.Features = released[:upgrade.FrozenStepIDs]
+	var d deployment
+	run(t, d.options(), func(t *testing.T, c cluster, _ *world) {
+		ctx := t.Context()
+		must(w.Run(ctx, c, "plain", ""))
+		choices := map[string]string{"step": "1.26", "ahead": "1.27"}
+		for how := range choices {
+			must(0, w.Start(ctx, c, how+emoji, how))
+		}
+		c.Stop(0)
+		upgrade.Features = released
+		d.deploy(c, w)
+		must(w.Run(ctx, c, "new"+emoji, ""))
+		wantError(t, w.Skip(ctx, c, "new"+emoji, "keep:go1.26"), rpc.ErrRejected)
+		for how, version := range choices {
+			id := how + emoji
+			must(0, w.Resume(ctx, c, id))
+			reason := wantStatus(t, c, w, id, workflow.Paused, "keep:go1.26").Error
+			must(0, w.Skip(ctx, c, id, "keep:go"+version))
+			must(0, w.Resume(ctx, c, id))
+			if got := must(result(t, c, w, id)); len(got) != 32 || !strings.Contains(reason, got+" with Go "+version) {
+				t.Errorf("got the StepID %q, want that of Go %s in: %s", got, version, reason)
+			}
+			must(0, w.Skip(ctx, c, id, "keep:go"+version))
+		}
+	}, w)
+}
+
+func TestSignalNameMayContainAWideSpace(t *testing.T) {
+	signal := workflow.NewSignal[string]("承認\u3000済み")
+	w := workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
+		return workflow.Await(ctx, "approval", signal, 0)
+	}, workflow.Options{Signals: []workflow.AnySignal{signal}})
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		must(0, signal.Send(t.Context(), c, w, "1", "Ada"))
+		must(0, w.Start(t.Context(), c, "1", ""))
+		wantStatus(t, c, w, "1", workflow.Succeeded, "")
+	}, w)
 }

@@ -12,6 +12,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/upgrade"
 )
 
 // The internal methods of a run's actor, which its reminders, other runs and concurrency limits
@@ -151,6 +152,9 @@ func (t *turn) begin(input string) {
 	}
 	t.Run = header{Status: Running, Nonce: rand.Uint64(), Version: t.def.Version, Started: t.now,
 		Sequence: t.Run.Sequence, ClosedBytes: t.Run.ClosedBytes, InboxBytes: t.Run.InboxBytes}
+	if t.host.AllMembersSupport(upgrade.FrozenStepIDs) {
+		t.Run.IDsOf = go127
+	}
 	t.Input = input
 	t.Result = result{}
 	t.isWoken = true

@@ -182,7 +182,7 @@ func defineSignal[T, A any](d *definition, typ *actor.Type[state], signal AnySig
 		case value == "":
 			return out, nil
 		default:
-			return out, d.decodeForCaller(host.Current(ctx), value, &out.Answer)
+			return out, decodeValue(d.typ, value, &out.Answer)
 		}
 	})
 	host.MethodOf(answer).IsLongPoll = true

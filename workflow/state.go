@@ -82,6 +82,7 @@ type header struct {
 	Version int    `json:"Version,omitempty"`
 	Started int64  `json:"Started,omitempty"`
 	Ended   int64  `json:"Ended,omitempty"`
+	IDsOf   string `json:"IDsOf,omitempty"` // the version of Go that the StepIDs follow, or "" if it is not known
 
 	// Sequence is the last number that was given to a signal, a tag, or the beginning or end of a
 	// step. Unlike times, these numbers order all events of the run.

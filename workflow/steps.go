@@ -39,7 +39,6 @@ func Step[T any](ctx Context, name string, f func(ctx context.Context) (T, error
 		ctx.x.pause("the result of step %q cannot be stored: %v", name, err)
 	}
 	r := &request{name: name, step: step{Kind: KindStep}, stepOptions: collectOptions(opts)}
-	r.fields = fieldsOf(reflect.TypeFor[*T]())
 	r.function = func(ctx context.Context) (any, error) {
 		v, err := f(ctx)
 		return &v, err
@@ -58,7 +57,13 @@ func StepID(ctx context.Context) string {
 }
 
 // StepIDOf returns the StepID of the named step, also before it begins.
-func StepIDOf(ctx Context, name string) string { return stepID(ctx.x.host, ctx.x.run.Nonce, name) }
+func StepIDOf(ctx Context, name string) string {
+	id, f := ctx.x.run.stepID(ctx.x.def.typ.Name, ID(ctx), name)
+	if f != nil {
+		ctx.x.pause("%v", f)
+	}
+	return id
+}
 
 // StepOption is an option of Step: a Retry, a *Limit, a Compensation or a Pivot. A step takes at
 // most one of each of the first three. A second one pauses the run.
@@ -152,10 +157,6 @@ func call[Req, Resp any](x *replay, name string, target Target[Req], key string,
 		x.pause("the message of step %q: %v", name, err)
 	}
 	r := &request{name: name, step: messageStep(target, key), body: string(q.Body)}
-	r.fields = methodOf(target).AnswerFields()
-	if r.step.Kind == KindChild {
-		r.fields = fieldsOf(reflect.TypeFor[*Resp]())
-	}
 	// The receiver refuses a message that cannot be decoded, so there is nothing to compare.
 	if received := new(Req); methodOf(target).Type().Decode(q.Body, received) == nil {
 		r.checksums = checksumsOf(received)
@@ -205,7 +206,9 @@ func perform[T any](x *replay, d *host.Type, r *request) (v T, _ error) {
 	if out.Code != 0 {
 		return v, out.toError(d, stepLabel(r.name))
 	}
-	x.decodeResult(d, r, &v)
+	if err := decodeValue(d, out.Value, &v); err != nil {
+		x.pause("the result of step %q: %v; finish the rollout, or restore its type", r.name, err)
+	}
 	return v, nil
 }
 

@@ -241,7 +241,7 @@ func (w *Workflow[In, Out]) awaitOutcome(ctx context.Context, s *state, _ actor.
 	if s.Run.Status != Succeeded {
 		return o, nil
 	}
-	return o, w.def.decodeForCaller(t.host, s.Result.Value, &o.Output)
+	return o, decodeValue(w.def.typ, s.Result.Value, &o.Output)
 }
 
 // Name returns the workflow's name.
@@ -345,7 +345,8 @@ func (w *Workflow[In, Out]) Resume(ctx context.Context, a actor.Asker, id string
 // is under way still succeeds. Skip is safe to repeat.
 //
 // While compensations wait for an attempt that does not return, Skip takes the name of that step, and
-// ends the wait. It fails with rpc.ErrRejected for any other name.
+// ends the wait. With "keep:go1.26" or "keep:go1.27", it chooses the StepIDs of a run that is older than
+// Chainmail 0.7.0, if they depend on the version of Go. It fails with rpc.ErrRejected for any other name.
 func (w *Workflow[In, Out]) Skip(ctx context.Context, a actor.Asker, id, compensation string) error {
 	_, err := w.skip.Ask(ctx, a, id, compensation)
 	return err
@@ -377,7 +378,7 @@ func (w *Workflow[In, Out]) List(ctx context.Context, a actor.Asker, prefix stri
 func encodeValue(v any) (string, error) {
 	b, err := actor.CBOR.Marshal(v)
 	if err == nil && v != nil { // an interceptor may have left out the function of a Step
-		b = fieldsOf(reflect.TypeOf(v)).Mark(b)
+		b = fieldsOf(actor.CBOR, v).Mark(b)
 	}
 	return string(b), cmp.Or(err, checkSize(b))
 }

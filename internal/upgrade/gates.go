@@ -127,3 +127,11 @@ const SharedSweeps = 5
 // ErasureMarks is the cluster version from which an erasure leaves a mark, and sleeps while it waits. An older
 // member would take the mark for an outcome, and would never resume that erasure.
 const ErasureMarks = 5
+
+// FrozenStepIDs is the cluster version whose binaries compute a StepID without the tables of their toolchain. Older
+// ones ignore the field that says so, so a run stores it as soon as all members support the version.
+const FrozenStepIDs = 5
+
+// ExportChecksums is the cluster version from which an export has checksums of the values that are also in raw. An
+// older member would refuse to import such a row.
+const ExportChecksums = 5

@@ -16,9 +16,6 @@ import (
 // Fields returns what compares the encoded messages of m with its type in this program.
 func (m *Method) Fields() *codec.Message { return m.fields }
 
-// AnswerFields is Fields for the answers of m.
-func (m *Method) AnswerFields() *codec.Message { return m.answerFields }
-
 // Encode encodes the message of m that v points to.
 func (m *Method) Encode(v any) ([]byte, error) {
 	body, err := m.d.Encode(v)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/kinds"
@@ -157,6 +158,12 @@ func (t *Turn) StateLimit() int { return t.i.h.cfg.Caller.MaxState() }
 // ClusterVersion returns the cluster version. A workflow or a topic stores and sends nothing that
 // needs a later one; see package upgrade.
 func (t *Turn) ClusterVersion() int { return t.e.Cluster }
+
+// AllMembersSupport reports whether the binaries of all members support a cluster version, which need not be final.
+func (t *Turn) AllMembersSupport(version int) bool {
+	isOlder := func(m membership.Member) bool { return m.Supports.Newest < version }
+	return t.ClusterVersion() >= version || !slices.ContainsFunc(t.i.h.placement().Members, isOlder)
+}
 
 // IsListedOnlyBy reports whether err is in the Errors of the named workflow, and not in those of the
 // actor's own type. The workflow expects to recognize it, and could not.
