@@ -10,6 +10,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/raw"
+	"chainmail/internal/upgrade"
 	"chainmail/rpc"
 )
 
@@ -42,14 +43,15 @@ const (
 // exporter collects one page of an export.
 type exporter struct {
 	Type
-	rows  []Row
-	bytes int
-	at    exportCursor
+	rows    []Row
+	bytes   int
+	at      exportCursor
+	cluster int // the cluster version
 }
 
 // Export returns a page of an export, in key order. Like a listing, it skips no key.
 func (t Type) Export(ctx context.Context, q Query) (RowPage, error) {
-	x := &exporter{Type: t, rows: []Row{}}
+	x := &exporter{Type: t, rows: []Row{}, cluster: t.self.Coordinator.Placement().Cluster()}
 	cursor, err := base64.RawURLEncoding.DecodeString(q.After)
 	if err == nil && len(cursor) > 0 {
 		err = json.Unmarshal(cursor, &x.at)
@@ -103,6 +105,9 @@ func (x *exporter) addState(it raw.Item) (err error) {
 	} else {
 		row.Portable, x.at.Logs, err = x.custom.Export(it.Pages)
 	}
+	if x.cluster < upgrade.ExportChecksums {
+		row.Checksums = nil
+	}
 	x.rows = append(x.rows, row)
 	x.bytes += rowOverheadBytes + len(it.Key) + len(row.State)
 	for _, pages := range row.Raw {
@@ -151,6 +156,9 @@ func (x *exporter) addEntries(ctx context.Context, it raw.Item) error {
 			row.Entry.PortableEntry, err = log.Export(e)
 			if err != nil {
 				return x.undecodable(it.Key, err)
+			}
+			if x.cluster < upgrade.ExportChecksums {
+				row.Entry.Checksum = 0
 			}
 			x.rows = append(x.rows, row)
 			x.bytes += rowOverheadBytes + len(it.Key) + len(e.Key) + len(row.Entry.Value) + len(row.Entry.Stored)

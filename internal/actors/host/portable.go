@@ -2,9 +2,12 @@ package host
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"math"
 	"reflect"
@@ -37,6 +40,8 @@ type Portable struct {
 	// Raw has the stored pages of what State cannot express, by the stored names of the fields: hidden fields,
 	// those of other programs, values that JSON would change or make too long, and the reminders.
 	Raw map[string][]byte `json:"raw,omitempty"`
+	// Checksums tell an edit of a field that is also in Raw from the JSON of a program with other fields.
+	Checksums map[string]uint32 `json:"checksums,omitempty"`
 }
 
 // SetExpiry sets Expires and Renews from the pages of a key.
@@ -145,6 +150,7 @@ func (d *Type) exportFields(p *Portable, pages map[string][]byte) error {
 		if !isInState[f.field.name] {
 			text = ifReadable(text)
 			put(&p.Raw, f.field.name, []byte{}) // even a zero value may not survive, which has no page
+			put(&p.Checksums, name, checksumOf(text))
 		}
 		if text != nil {
 			state = append(append(appendName(state, name), text...), ',')
@@ -156,6 +162,9 @@ func (d *Type) exportFields(p *Portable, pages map[string][]byte) error {
 	p.State = append(bytes.TrimSuffix(state, []byte(",")), '}')
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		field, _, _ := strings.Cut(name, "/")
+		if log, ok := strings.CutPrefix(name, protocol.LogPrefix); ok && !d.isLog(strings.Split(log, "/")[0]) {
+			return fmt.Errorf("this member lacks the log of the page %.100q; finish the rollout, or let Migrate remove it", name)
+		}
 		if _, isLog := pages[logs.PagePrefix(field)]; !isInState[field] && !isLog && isPortablePage(name) {
 			put(&p.Raw, field, binenc.Append(binenc.Append(p.Raw[field], name[len(field):]), pages[name]))
 		}
@@ -187,8 +196,8 @@ const (
 	MaxRowBytes = 6 * protocol.DefaultState
 	// maxRowTextBytes is half of a row. The other half is for Portable.Raw.
 	maxRowTextBytes = MaxRowBytes / 2
-	// maxRowValues leaves room for the rest of a row, in which each of 10,000 fields may be named three times.
-	maxRowValues = codec.MaxJSONValues - 32<<10
+	// maxRowValues leaves room for the rest of a row, in which each of 10,000 fields may be named four times.
+	maxRowValues = codec.MaxJSONValues - 42<<10
 )
 
 // rowBudget counts the JSON of the values in one row.
@@ -271,7 +280,8 @@ func (d *Type) isSameValue(f *field, t reflect.Type, stored, encoded []byte) boo
 		return true
 	}
 	v := reflect.New(t)
-	hasUnknownFields := !bytes.Equal(f.page.KeepUnknown(f.merger, stored, encoded), encoded)
+	merger := codec.MergerOf(d.Codec, t) // a log has no f.merger
+	hasUnknownFields := !bytes.Equal(f.page.KeepUnknown(merger, stored, encoded), encoded)
 	if hasUnknownFields || f.page.Decode(stored, v.Interface()) != nil {
 		return false
 	}
@@ -353,7 +363,7 @@ func (d *Type) importFields(p *Portable, pages map[string][]byte) error {
 		}
 		return fmt.Errorf("type %s has no field %.100q; it has %q", d.Name, slices.Min(slices.Collect(maps.Keys(state))), known)
 	}
-	return d.checkUnedited(rawTexts, p.First, pages)
+	return d.checkUnedited(rawTexts, p, pages)
 }
 
 // unpackRaw adds the pages in Portable.Raw to pages.
@@ -416,8 +426,8 @@ func errRaw(field string) error {
 var errEdited = errors.New("it was changed, but raw has its stored form; remove it from raw to import the JSON, " +
 	"which lacks a part of the old value, such as hidden fields or the name of a time zone")
 
-// checkUnedited returns an error unless an export of pages has the given texts, by their index in d.plan.
-func (d *Type) checkUnedited(texts map[int]json.RawMessage, first map[string]uint64, pages map[string][]byte) error {
+// checkUnedited returns an error unless an export of pages has the given texts of p, by their index in d.plan.
+func (d *Type) checkUnedited(texts map[int]json.RawMessage, p *Portable, pages map[string][]byte) error {
 	if len(texts) == 0 {
 		return nil
 	}
@@ -427,16 +437,23 @@ func (d *Type) checkUnedited(texts map[int]json.RawMessage, first map[string]uin
 	}
 	for _, i := range slices.Sorted(maps.Keys(texts)) {
 		f, name := d.shownField(d.plan[i], pages), d.exportedName(i)
-		if !isSameJSON(ifReadable(stored[i]), texts[i]) || first[name] != f.first() {
+		if isEdited(texts[i], stored[i], p.Checksums[name]) || texts[i] != nil && p.First[name] != f.first() {
 			return fmt.Errorf("field %s: %w", name, errEdited)
 		}
 	}
 	return nil
 }
 
-// isSameJSON reports whether two texts differ at most in spaces, escapes and the order of members. No text is null.
-func isSameJSON(a, b json.RawMessage) bool {
-	x, errX := parseAs[any](a)
-	y, errY := parseAs[any](b)
-	return bytes.Equal(a, b) || errX == nil && errY == nil && reflect.DeepEqual(x, y)
+// isEdited reports whether text is not what an export has written. checksum is 0 if the file has none. stored is
+// what this program would write.
+func isEdited(text, stored json.RawMessage, checksum uint32) bool {
+	isOnlyRaw := text == nil && checksum == 0 // the exporting program may have lacked the field
+	return !isOnlyRaw && checksumOf(text) != cmp.Or(checksum, checksumOf(ifReadable(stored)))
+}
+
+// checksumOf returns a checksum that ignores spaces, escapes and the order of members. No text is null.
+func checksumOf(text json.RawMessage) uint32 {
+	canonical := jsontext.Value(cmp.Or(string(text), "null"))
+	_ = canonical.Canonicalize(jsontext.CanonicalizeRawInts(false)) // an invalid text counts as it is
+	return crc32.ChecksumIEEE(canonical)
 }

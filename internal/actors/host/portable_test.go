@@ -21,6 +21,7 @@ import (
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/actors/logs"
 	"chainmail/internal/binenc"
 	"chainmail/internal/rows"
 	"chainmail/internal/test/testenv"
@@ -287,5 +288,72 @@ func TestExportIsRawOnlyWhereJSONLosesData(t *testing.T) {
 	edited := bytes.Replace(line, []byte("Oslo"), []byte("Rome"), 1)
 	if _, err := importLine(typ, edited); err == nil || !strings.Contains(err.Error(), "field Address: it was changed") {
 		t.Errorf("%s: got %v, want an error for the change that raw would undo", edited, err)
+	}
+}
+
+// The exporting program lacks a field, and a field of a struct. An edit must still be noticed.
+func TestNewerProgramImportsTheExportOfAnOlderOne(t *testing.T) {
+	type older struct{ Address struct{ City string } }
+	type newer struct {
+		Address struct{ City, Floor string }
+		Age     int
+	}
+	state := newer{Age: 7}
+	state.Address.City = "Oslo"
+	state.Address.Floor = "3rd"
+	stored := storedAs(t, state)
+	line := string(exportLine(t, host.TypeOf(actor.NewType("typ", actor.Options[older]{})), stored))
+	typ := host.TypeOf(actor.NewType("typ", actor.Options[newer]{}))
+	for _, c := range []struct {
+		old, new string
+		isEdit   bool
+	}{
+		{"", "", false},
+		{`"City":"Oslo"`, ` "City": "\u004fslo"`, false},
+		{`"Oslo"`, `"Rome"`, true},
+		{`"City":"Oslo"`, "", true},
+		{`"Address":{"City":"Oslo"}`, "", true},
+		{`"state":{`, `"state":{"Age":8,`, true},
+	} {
+		text := strings.Replace(line, c.old, c.new, 1)
+		imported, err := importLine(typ, []byte(text))
+		if c.isEdit && (err == nil || !strings.Contains(err.Error(), "it was changed")) {
+			t.Errorf("%s: got %v, want an error for the change that raw would undo", text, err)
+		}
+		if !c.isEdit && (err != nil || !reflect.DeepEqual(imported, stored)) {
+			t.Errorf("%s: got %q, %v, want %q", text, imported, err, stored)
+		}
+	}
+}
+
+func TestExportOfLogsByAnOlderProgram(t *testing.T) {
+	type older struct {
+		Posts actor.Log[struct{ Text string }]
+	}
+	type post struct{ Text, By string }
+	type newer struct{ Posts actor.Log[post] }
+	exporter := host.TypeOf(actor.NewType("typ", actor.Options[older]{}))
+	importer := host.TypeOf(actor.NewType("typ", actor.Options[newer]{}))
+	from, errFrom := exporter.PortableLog("Posts")
+	to, errTo := importer.PortableLog("Posts")
+	value, errValue := actor.CBOR.Marshal(post{"hello", "Ada"})
+	if err := errors.Join(errFrom, errTo, errValue); err != nil {
+		t.Fatal(err)
+	}
+	entry, err := from.Export(logs.Entry{Value: value})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := to.BatchOf("", &entry, 1); err != nil || !bytes.Equal(entry.Stored, value) {
+		t.Errorf("got %v for the entry %+v, want it to be imported with its stored value", err, entry)
+	}
+	entry.Value = []byte(`{"Text":"bye"}`)
+	if _, err := to.BatchOf("", &entry, 1); err == nil {
+		t.Error("got no error for an edit that raw would undo")
+	}
+
+	_, _, err = exporter.Export(map[string][]byte{logs.PagePrefix("Audit"): logs.HeadWithoutEntries()})
+	if err == nil || !strings.Contains(err.Error(), "Audit") {
+		t.Errorf("got %v, want an error that names the log which the program lacks", err)
 	}
 }

@@ -22,7 +22,8 @@ type PortableEntry struct {
 	Offset   uint64          `json:"offset"`
 	Time     time.Time       `json:"time,omitzero"` // zero: that of the import
 	Value    json.RawMessage `json:"value,omitempty"`
-	Stored   []byte          `json:"raw,omitzero"` // the stored value, if Value cannot express it
+	Stored   []byte          `json:"raw,omitzero"`       // the stored value, if Value cannot express it
+	Checksum uint32          `json:"checksum,omitempty"` // of Value, beside Stored; see Portable.Checksums
 	Redacted bool            `json:"redacted,omitempty"`
 }
 
@@ -119,6 +120,7 @@ func (l *Log) Export(e logs.Entry) (PortableEntry, error) {
 		if !isParsed || !l.d.isSameValue(&l.field, l.field.elem, e.Value, again) {
 			out.Value = ifReadable(out.Value)
 			out.Stored = append([]byte{}, e.Value...)
+			out.Checksum = checksumOf(out.Value)
 		}
 		return nil
 	})
@@ -145,7 +147,11 @@ func (l *Log) BatchOf(key string, p *PortableEntry, now due.Wall) (logs.Batch, e
 			return errors.New("it is redacted, and so cannot have a key or a value")
 		case p.Redacted:
 		case p.Stored != nil:
-			return l.checkUnedited(e, p.Value)
+			stored, err := l.exported(e)
+			if err == nil && isEdited(p.Value, stored, p.Checksum) {
+				return errEdited
+			}
+			return err
 		case p.Value == nil:
 			return errors.New("it has no value")
 		default:
@@ -157,14 +163,6 @@ func (l *Log) BatchOf(key string, p *PortableEntry, now due.Wall) (logs.Batch, e
 		return logs.Batch{}, fmt.Errorf("entry %d of log %s: %w", p.Offset, l.field.portableName(), err)
 	}
 	return logs.ImportedBatch(l.field.name, e)
-}
-
-func (l *Log) checkUnedited(e logs.Entry, text json.RawMessage) error {
-	stored, err := l.exported(e)
-	if err == nil && !isSameJSON(ifReadable(stored), text) {
-		return errEdited
-	}
-	return err
 }
 
 // Import passes entries to the log of a key, and returns how many of them it has awaited; see logs.Import.
