@@ -33,12 +33,42 @@ func TestUpgrade(t *testing.T) {
 			if err := release.CheckOutWith(source, "..", memberProgram+"/caller"); err != nil {
 				t.Fatal(err)
 			}
-			older, caller := build(t, source, memberProgram), build(t, source, memberProgram+"/caller")
+			toolchain := goOfRelease(t, release)
+			older := buildWith(t, toolchain, source, memberProgram)
+			caller := buildWith(t, toolchain, source, memberProgram+"/caller")
 			t.Run("present", func(t *testing.T) { testUpgrade(t, older, caller, build(t, "..", memberProgram), newest) })
 			// The present code may have no new cluster version, but this program always has one.
 			t.Run("later", func(t *testing.T) { testUpgrade(t, older, caller, buildLater(t), newest+1) })
 		})
 	}
+}
+
+// goOfRelease returns the go command to build a release with. The first one gets Go 1.26, as it had then,
+// so that the test notices what depends on the toolchain.
+func goOfRelease(t *testing.T, release process.Release) string {
+	if release != process.Releases[0] {
+		return "go"
+	}
+	installed, _ := filepath.Abs("../bin/.go1.26/bin/go")
+	for _, command := range []string{"go1.26", installed} {
+		if out, _ := goCommand(command, "version").Output(); strings.Contains(string(out), " go1.26") {
+			t.Logf("%s is built with %s", release.Version, out)
+			return command
+		}
+	}
+	t.Run("with Go 1.26", func(t *testing.T) {
+		t.Skipf("%s is built with the present Go; put a command go1.26 into PATH, or run .ci/install nightly", release.Version)
+	})
+	return "go"
+}
+
+// goCommand returns a command of the named toolchain. Go sets GOROOT for tests if it has switched to another one.
+func goCommand(name string, args ...string) *exec.Cmd {
+	cmd := exec.Command(name, args...)
+	if name != "go" {
+		cmd.Env = append(cmd.Environ(), "GOROOT=", "GOTOOLCHAIN=local")
+	}
+	return cmd
 }
 
 // testUpgrade takes the paths of three programs, and the newest cluster version that newer supports.
@@ -145,9 +175,15 @@ func (p *callerProcess) finish() {
 // build builds the program pkg of the module in dir, and returns its path.
 func build(t *testing.T, dir, pkg string, flags ...string) string {
 	t.Helper()
+	return buildWith(t, "go", dir, pkg, flags...)
+}
+
+// buildWith is build with the named go command.
+func buildWith(t *testing.T, toolchain, dir, pkg string, flags ...string) string {
+	t.Helper()
 	binary := filepath.Join(t.TempDir(), filepath.Base(pkg))
 	args := slices.Concat([]string{"build", "-C", dir, "-o", binary}, flags, []string{pkg})
-	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
+	if out, err := goCommand(toolchain, args...).CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", pkg, err, out)
 	}
 	return binary
