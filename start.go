@@ -354,7 +354,6 @@ func (n *parts) openEngine(start store.Start) (err error) {
 			f(Span{s.Name, s.Member, s.Key.Type, s.Key.Name, calls.ParseMetadata(s.Metadata), began, ended})
 		}
 	}
-	ec.Ingested = n.self.NoteIngested
 	n.engine, err = engine.Start(ec)
 	return err
 }
@@ -411,7 +410,7 @@ func (s watchedStore) Begin(ctx context.Context, puts []protocol.Put, placement 
 }
 
 func (s watchedStore) Spool(ctx context.Context, shard int, puts []protocol.Put, yield func()) (protocol.SpoolSize, error) {
-	s.n.self.NoteSpooled(shard, puts)
+	s.n.self.NoteWrites(puts)
 	defer s.n.watch.Begin(member.CopiesWrite)()
 	return s.Store.Spool(ctx, shard, puts, yield)
 }

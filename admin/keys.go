@@ -12,7 +12,7 @@ type IndexStatus struct {
 	Problem   string   `json:"problem,omitempty"`    // names one of the failed or unindexed keys, and the reason
 	MissingOn []string `json:"missing_on,omitempty"` // members whose program lacks the index; the build waits for them
 	Excluded  []string `json:"excluded,omitempty"`   // members that own no keys, because they lack it or find other values
-	Silent    []string `json:"silent,omitempty"`     // members that did not answer, and whose copies are not counted
+	Silent    []string `json:"silent,omitempty"`     // members whose copies are not counted: silent, or with a full disk
 }
 
 // Location is the place of a key on the ring: its range, its owner and its replicas.

@@ -84,8 +84,6 @@ type Config struct {
 	Wall    WallClock // nil: Clock
 	// Committed, unless it is nil, is called for each protocol.Committed, by several workers at once. It must not block.
 	Committed func(*protocol.Committed)
-	// Ingested, unless it is nil, is called when Do sees the copies of a shard's spool. It must not block.
-	Ingested func(shard int)
 	// Span is called for each core.Span, if Core.Spans is set. It must not block.
 	Span func(s *core.Span, began, ended time.Time)
 }

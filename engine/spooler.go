@@ -93,9 +93,6 @@ func (s *spooler) ingest(shards []int) error {
 	}
 	for _, shard := range shards {
 		s.e.give(&core.Ingested{Shard: shard}) // calls may wait for it, so it is no transfer
-		if s.e.cfg.Ingested != nil {
-			s.e.cfg.Ingested(shard)
-		}
 	}
 	return nil
 }

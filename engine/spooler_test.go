@@ -44,15 +44,14 @@ func TestSpoolerIngestsTablesTogether(t *testing.T) {
 		failure error
 		want    string
 	}{
-		{"all", []int{1, 0, 2}, nil, "[[0] after 0s sees 0 [1 2] after 0s sees 1 sees 2]"},
-		{"one stays open", []int{0, 1}, nil, "[[0] after 0s sees 0 [1] after 1s sees 1]"},
+		{"all", []int{1, 0, 2}, nil, "[[0] after 0s [1 2] after 0s]"},
+		{"one stays open", []int{0, 1}, nil, "[[0] after 0s [1] after 1s]"},
 		{"failure", []int{0, 1, 2}, errors.New("disk is gone"), "[[0] after 0s]"},
 	} {
 		testenv.VirtualTime(t, func(t *testing.T) {
 			store := &ingestionLog{began: time.Now(), failure: x.failure}
 			e := &Engine{log: hclog.NewNullLogger(), failed: make(chan struct{})}
 			e.cfg = Config{Store: store, Core: core.Config{Budget: new(budget.Budget)}}
-			e.cfg.Ingested = func(shard int) { store.events = append(store.events, fmt.Sprint("sees ", shard)) }
 			e.ctx, e.stop = context.WithCancel(t.Context())
 			e.workers = []*worker{newWorker(e, 0, 1)} // its loop does not run
 			e.commits.init(e)

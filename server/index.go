@@ -51,7 +51,7 @@ func indexState(x admin.IndexStatus) (text string) {
 		text += "; " + oneLine(x.Problem)
 	}
 	if len(x.Silent) > 0 {
-		text += "; no answer from " + strings.Join(x.Silent, ", ")
+		text += "; not counted, because silent or full: " + strings.Join(x.Silent, ", ")
 	}
 	return text
 }

@@ -1,10 +1,14 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"slices"
 	"strconv"
+
+	"chainmail/internal/plural"
+	"chainmail/internal/upgrade"
 )
 
 // Members cannot compare the code of index functions or of Migrate. So each member runs both on the states
@@ -19,9 +23,9 @@ import (
 //	           and no member disputes them
 //
 // While the index is ready, a member that disputes it owns no keys of its type. So a canary does no harm,
-// and can be rolled back. During a rebuild all members own keys, and queries and new unique values are
-// unavailable. A member with the former program may write wrong entries meanwhile. The rebuild then
-// begins again.
+// and can be rolled back. If only its own write shows its change, the Senior replica of that key reports the
+// dispute for it. During a rebuild all members own keys, and queries and new unique values are unavailable. A
+// member with the former program may write wrong entries meanwhile. The rebuild then begins again.
 
 // Build is one attempt to give all keys of a type their entries in an index.
 type Build struct {
@@ -114,14 +118,26 @@ func (p *Placement) hashProcesses() uint64 {
 	return hash.Sum64()
 }
 
-// disputedBy returns the builds of a type's indexes that keep a member from owning its keys.
-func (p *Placement) disputedBy(member, typ string) (builds []Build) {
+// DisputesOf returns the builds that a member disputes.
+func (p *Placement) DisputesOf(member string) (builds []Build) {
 	for _, s := range p.Builds {
-		if s.Build.Type == typ && !s.IsRebuilding && slices.Contains(s.DisputedBy, member) {
+		if slices.Contains(s.DisputedBy, member) {
 			builds = append(builds, s.Build)
 		}
 	}
 	return builds
+}
+
+// disputedBy returns the builds of a type's indexes that keep a member from owning its keys.
+func (p *Placement) disputedBy(member, typ string) []Build {
+	return slices.DeleteFunc(p.DisputesOf(member), func(b Build) bool { return b.Type != typ || p.BuildOf(typ, b.Index).IsRebuilding })
+}
+
+// objectors returns the members whose disputes hold up a rebuild. One that can own no keys writes no entries.
+func (p *Placement) objectors(s BuildState) []string {
+	return slices.DeleteFunc(slices.Clone(s.DisputedBy), func(id string) bool {
+		return p.Cluster() >= upgrade.AbsentObjectors && (!p.Places(id) || p.isDown(id))
+	})
 }
 
 // setDisputes records that a member disputes these builds and no others. It reports whether p has changed.
@@ -149,8 +165,8 @@ func (p *Placement) setDisputes(member string, builds []Build) (hasChanged bool)
 // may agree now.
 func (p *draft) repeatRebuilds() {
 	for _, s := range p.Builds {
-		isDisputed := s.IsRebuilding && len(s.DisputedBy) > 0
-		if isDisputed && s.Processes != p.hashProcesses() && !HasMemberBehind(&p.Placement, s.Build.Type) {
+		isDisputed := s.IsRebuilding && len(p.objectors(s)) > 0
+		if isDisputed && s.Processes != p.hashProcesses() && len(MembersBehind(&p.Placement, s.Build.Type)) == 0 {
 			p.rebuild(s.Build)
 		}
 	}
@@ -172,11 +188,11 @@ func (p *draft) markRebuilt(b Build) Result {
 
 // WhyRebuildWaits returns why a rebuild cannot end even if all keys are in it, or "".
 func (p *Placement) WhyRebuildWaits(s BuildState) string {
-	switch {
-	case HasMemberBehind(p, s.Build.Type): // nobody may have tried Migrate on the keys of that member
-		return "it waits for the end of the rollout"
-	case len(s.DisputedBy) > 0:
-		return "members find different values for one state; finish or undo the rollout, " +
+	switch behind, objectors := MembersBehind(p, s.Build.Type), p.objectors(s); {
+	case len(behind) > 0: // nobody may have tried Migrate on their keys
+		return "it waits for the rollout to reach " + plural.List(behind, ", ")
+	case len(objectors) > 0:
+		return "the program on " + plural.List(objectors, ", ") + " finds other values for some state; finish or undo the rollout, " +
 			"and let the function of the index depend only on the stored fields"
 	}
 	return ""
@@ -196,6 +212,15 @@ func (p *Placement) WhyUnfitFor(typ, index string, schema int) string {
 		}
 	}
 	return ""
+}
+
+// Senior returns the possible owner in a replica set that has run longest. Its program was there first.
+func Senior(p *Placement, typ string, set []string) string {
+	return p.Owner(typ, slices.SortedStableFunc(slices.Values(set), func(a, b string) int {
+		x, _ := p.Member(a)
+		y, _ := p.Member(b)
+		return cmp.Compare(x.Marked, y.Marked)
+	}))
 }
 
 // HasUntriedOwner reports whether some keys of a type have an owner that is still starting, as after a

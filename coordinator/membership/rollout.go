@@ -131,15 +131,12 @@ func Maintains(p *Placement, m Member, typ string) bool {
 	return ok && p.memberView(m.ID, t).MayOwn
 }
 
-// HasMemberBehind reports whether a member on the ring that is not down has a lower schema version of
-// a type than the cluster.
-func HasMemberBehind(p *Placement, typ string) bool {
-	for id, t := range definitionsOnRing(p, typ) {
-		if t.Schema < p.Schemas[typ] && !p.isDown(id) {
-			return true
-		}
-	}
-	return false
+// MembersBehind returns the sorted IDs of the members on the ring that are not down, and have a lower schema
+// version of a type than the cluster.
+func MembersBehind(p *Placement, typ string) []string {
+	definitions := definitionsOnRing(p, typ)
+	maps.DeleteFunc(definitions, func(id string, t Type) bool { return t.Schema >= p.Schemas[typ] || p.isDown(id) })
+	return slices.Sorted(maps.Keys(definitions))
 }
 
 // typesThatDiffer returns the sorted names of the types for which some program has another

@@ -8,7 +8,6 @@ import "slices"
 // member whose function returns something else disputes the build.
 
 // Sample is what the function of an index returns for sample states in which only one field is set.
-// Programs are compared only by the fields that both index, so a function may begin to use a new one.
 type Sample struct {
 	Type   string `json:"type,omitempty" since:"2"`
 	Index  string `json:"index,omitempty" since:"2"`
@@ -17,33 +16,28 @@ type Sample struct {
 	Hash   uint64 `json:"hash,omitempty,string" since:"2"` // of the values
 }
 
-// DisputesIn returns t.Disputes, and the builds in p whose samples differ from those of t.
+// DisputesIn returns t.Disputes, and the builds in p whose samples differ from those of t. That includes a
+// sample for a field that the build does not index. Members report the result.
 func (t Trial) DisputesIn(p *Placement) []Build {
 	builds := slices.Clip(t.Disputes)
 	for _, x := range t.Samples {
 		s := p.BuildOf(x.Type, x.Index)
-		if known, ok := s.sampleLike(x); ok && known != x && !slices.Contains(builds, s.Build) {
+		isSampled := slices.ContainsFunc(s.Samples, func(known Sample) bool { return known.Schema == x.Schema })
+		if isSampled && !slices.Contains(s.Samples, x) && !slices.Contains(builds, s.Build) {
 			builds = append(builds, s.Build)
 		}
 	}
 	return builds
 }
 
-// sampleLike returns the sample of the build with which x can be compared.
-func (s BuildState) sampleLike(x Sample) (Sample, bool) {
-	for _, known := range s.Samples {
-		if known.Schema == x.Schema && known.Field == x.Field {
-			return known, true
-		}
-	}
-	return Sample{}, false
-}
+// isLike reports whether two samples of one index can be compared.
+func (x Sample) isLike(y Sample) bool { return x.Schema == y.Schema && x.Field == y.Field }
 
 // addSample records x, unless its build has such a sample or is among the disputed ones. It reports
 // whether p has changed.
 func (p *draft) addSample(x Sample, disputed []Build) bool {
 	s := p.BuildOf(x.Type, x.Index)
-	_, isKnown := s.sampleLike(x)
+	isKnown := slices.ContainsFunc(s.Samples, x.isLike)
 	if isKnown || !p.Enforces(x.Type, x.Index) || x.Schema != p.Schemas[x.Type] || slices.Contains(disputed, s.Build) {
 		return false
 	}

@@ -38,7 +38,14 @@ func (p *draft) recordTrial(t Trial) Result {
 	if !p.Places(m.ID) { // it writes no entries, so it must not hold up a rebuild
 		t.Samples = nil
 	}
-	disputes := t.DisputesIn(&p.Placement)
+	// Only the member decides about samples for new fields, because older binaries must compute the same here.
+	disputes := slices.Clip(t.Disputes)
+	for _, x := range t.Samples {
+		s := p.BuildOf(x.Type, x.Index)
+		if slices.ContainsFunc(s.Samples, x.isLike) && !slices.Contains(s.Samples, x) {
+			disputes = append(disputes, s.Build)
+		}
+	}
 	hasChanged := p.setDisputes(t.Member, disputes)
 	// A rebuild may begin when a member with the former program stops. It must not get that member's samples.
 	if isRunning(m) {

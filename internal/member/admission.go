@@ -38,11 +38,6 @@ func (t *trial) admitRegistration(ctx context.Context) error {
 // awaitPass waits until passed is closed, but no longer than timeout.
 func (t *trial) awaitPass(ctx context.Context, passed <-chan struct{}, timeout time.Duration) error {
 	select {
-	case <-passed: // this is the usual case, and needs no timer
-		return nil
-	default:
-	}
-	select {
 	case <-passed:
 		return nil
 	case <-time.After(timeout):
@@ -62,7 +57,7 @@ func (t *trial) admitOwner(ctx context.Context, occasion any) error {
 	if err := t.refuseIfBroken(ctx); err != nil {
 		return err
 	}
-	for _, r := range t.findings().migrations {
+	for _, r := range t.result.Load().migrations {
 		if r.Failed > 0 {
 			t.Logger.Warn("Migrate fails for some stored states; their keys cannot be used in the new schema version",
 				"member", t.ID, "type", r.Type.Name, "keys", r.Tried, "failed", r.Failed, "error", r.Failure)
@@ -71,14 +66,6 @@ func (t *trial) admitOwner(ctx context.Context, occasion any) error {
 		}
 	}
 	return nil
-}
-
-// findings returns the results of the trial so far.
-func (t *trial) findings() trialResult {
-	if r := t.result.Load(); r != nil {
-		return *r
-	}
-	return trialResult{}
 }
 
 // refuseIfBroken stops the member if one of its schema versions does not fit the stored states. It does so
@@ -99,7 +86,7 @@ func (t *trial) refuseIfBroken(ctx context.Context) error {
 }
 
 func (t *trial) whyBroken(p *membership.Placement) string {
-	found := t.findings()
+	found := t.result.Load()
 	for _, r := range found.migrations {
 		if r.IsBroken() && r.Type.SchemaVersion > p.Schemas[r.Type.Name] {
 			return fmt.Sprintf("Migrate of type %s fails for %d of %d states, and has changed none: %s",
@@ -126,7 +113,7 @@ func (t *trial) CheckIndex(ctx context.Context, typ, index string) error {
 		return err
 	}
 	p := t.Placement()
-	isDisputed := slices.Contains(t.findings().report.DisputesIn(p), p.BuildOf(typ, index).Build)
+	isDisputed := slices.Contains(t.result.Load().report.DisputesIn(p), p.BuildOf(typ, index).Build)
 	// Cluster version 1 has no rebuilds. An index that was wrong before the upgrade would stay unavailable.
 	if p.Cluster() >= upgrade.Trials && p.Enforces(typ, index) && isDisputed {
 		return fmt.Errorf("the program of member %s finds other values than the index has, "+

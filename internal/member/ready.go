@@ -46,6 +46,10 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	// A member that is not on the ring yet stays ready while it fills its ranges to join.
 	isFilled := s.Complete && (!m.Refilling || isLeaderless) || !isPlaced
 	isServing := !m.Down && m.Phase == membership.Serving || isLeaderless && m.Phase <= membership.Starting
+	notServing := fmt.Sprintf("the log lists this member as %s, down %t", m.Phase, m.Down)
+	if m.Phase == membership.Starting && c.isOpen() && len(c.lifecycle.trial.types()) > 0 {
+		notServing += "; it first tries its program on the stored states"
+	}
 	stalled := c.supervisor.Hangs()
 	short := c.Caller.Overloaded(protocol.Key{}, "")
 	unconfirmed := c.reachability.UnconfirmedBy()
@@ -59,7 +63,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 		check("engine", err == nil && s.Version >= p.Version, fmt.Sprintf("the engine is at version %d of %d", s.Version, p.Version)),
 		check("quorum", c.reachesQuorum(p), "this member cannot reach a majority of the replicas of any key; see: cluster members"),
 		check("filled", err == nil && isFilled && len(p.Base) > 0, unfilledText(p)),
-		check("serving", isServing, fmt.Sprintf("the log lists this member as %s, down %t", m.Phase, m.Down)),
+		check("serving", isServing, notServing),
 		check("owner", isOwner,
 			strings.Join(unconfirmed, ", ")+" may still send this member's keys to other replicas; wait a moment"),
 		check("memory", short == "", short),

@@ -1,9 +1,9 @@
 package member
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,8 +18,10 @@ import (
 )
 
 const (
-	// maxWrittenKeys bounds the keys that wait for a trial. With more, all copies are tried again.
-	maxWrittenKeys = 1 << 16
+	// maxWrittenBytes bounds the copies that wait for a trial. With more, a later pass tries all copies again.
+	// Each counts with writtenOverhead more than its pages.
+	maxWrittenBytes = 16 << 20
+	writtenOverhead = 256
 	// trialPage is the number of copies that are read at once.
 	trialPage = 256
 	// A member that disputes an index tries all its copies again, because the reason may be gone. The pause
@@ -30,24 +32,24 @@ const (
 
 // trial tries this process's Migrate and index functions on the copies that the member stores, and reports
 // the findings to the Raft log; see membership.Trial. It tries all copies when the process starts, and
-// some of the other members once it has registered. Then it tries those that arrive with other index entries
-// or an earlier schema version, because other programs may go on writing them.
+// some of the other members once it has registered. Then it tries those that arrive, because other programs
+// may write them.
 type trial struct {
 	*clusterView
-	types          func() map[string]*host.Type // those that need a trial; call it only after Start
-	wake           chan struct{}                // capacity 1
-	programsDiffer atomic.Bool
-	began          time.Time
-	passed         chan struct{}                   // closed when all own copies were tried once
-	passedPeers    chan struct{}                   // closed when those of other members were tried too
-	result         atomic.Pointer[trialResult]     // nil until then
-	spooled        [protocol.Shards][]protocol.Key // see NoteSpooled
+	types       func() map[string]*host.Type // those that need a trial; call it only after Start
+	wake        chan struct{}                // capacity 1
+	began       time.Time
+	passed      chan struct{}               // closed when all own copies were tried once
+	passedPeers chan struct{}               // closed when those of other members were tried too
+	result      atomic.Pointer[trialResult] // empty until then
 
-	mu        sync.Mutex
-	written   map[protocol.Key]bool // copies to try
-	needsPass bool                  // all copies are to be tried
-	next      *trialRound           // the round that will begin next
-	awaited   map[any]*trialRound   // by occasion; see AwaitTrial
+	mu           sync.Mutex
+	written      map[protocol.Key][]protocol.Page // copies to try; without pages, they are read first
+	writtenBytes int                              // of the copies that were noted since written was replaced
+	hasDropped   bool                             // some copies did not fit into written
+	needsPass    bool                             // the next round is to try all copies
+	next         *trialRound                      // the round that will begin next
+	awaited      map[any]*trialRound              // by occasion; see AwaitTrial
 }
 
 // trialResult is an immutable summary of host.Findings.
@@ -55,7 +57,6 @@ type trialResult struct {
 	report     membership.Trial
 	migrations []host.MigrateResult
 	witnesses  map[string][]string // see host.Findings.Witnesses
-	disputes   []membership.Build  // including those by samples, as of the round that has made it
 }
 
 // trialRound tries the copies that were written before it began, and reports the findings.
@@ -66,8 +67,10 @@ type trialRound struct {
 
 func newTrial(k *clusterView) *trial {
 	t := &trial{clusterView: k, wake: make(chan struct{}, 1), began: time.Now(), passed: make(chan struct{}),
-		passedPeers: make(chan struct{}), written: map[protocol.Key]bool{}, needsPass: true,
+		passedPeers: make(chan struct{}), written: map[protocol.Key][]protocol.Page{}, needsPass: true,
 		next: &trialRound{done: make(chan struct{})}, awaited: map[any]*trialRound{}}
+	t.awaited[membership.Starting] = t.next // a start need not wait for the writes that arrive during its pass
+	t.result.Store(new(trialResult))
 	t.types = sync.OnceValue(func() map[string]*host.Type {
 		types := map[string]*host.Type{}
 		for _, d := range t.Host.Types() {
@@ -80,72 +83,66 @@ func newTrial(k *clusterView) *trial {
 	return t
 }
 
-// NoteWrites schedules the trial of those copies among puts that may bring a new finding.
+// NoteWrites schedules the trial of the copies in puts. Even a write that changes no entries may bring a
+// finding, because it may change those that this program would write.
 func (t *trial) NoteWrites(puts []protocol.Put) {
-	t.selectWrites(puts, t.noteWritten)
-}
-
-// NoteSpooled is like NoteWrites, for copies that cannot be read until NoteIngested.
-func (t *trial) NoteSpooled(shard int, puts []protocol.Put) {
-	t.selectWrites(puts, func(k protocol.Key) { t.spooled[shard] = append(t.spooled[shard], k) })
-}
-
-// NoteIngested schedules the trials that NoteSpooled has selected. One goroutine must call both.
-func (t *trial) NoteIngested(shard int) {
-	for _, k := range t.spooled[shard] {
-		t.noteWritten(k)
-	}
-	t.spooled[shard] = nil
-}
-
-// selectWrites calls note for those copies among puts that may bring a new finding.
-func (t *trial) selectWrites(puts []protocol.Put, note func(protocol.Key)) {
 	if !t.isOpen() || len(t.types()) == 0 { // the first pass comes after Start
 		return
 	}
+	// A change of a large copy costs a read of all its pages, so it is tried only if something hints at a finding.
+	isRollout := len(t.Placement().TypeSets) > 1 || t.Placement().Running != nil
 	for i := range puts {
 		p := &puts[i]
 		d := t.types()[p.Key.Type]
-		if d == nil || p.After.IndexSet == "" { // no state
+		isNew := func(page protocol.Page) bool { return page.Stamp.Epoch == p.Meta.Promised }
+		hasNewEntries := p.Before.IndexSet != p.After.IndexSet || len(p.AddedTerms)+len(p.RemovedTerms) > 0
+		isOnlyActivation := p.IsRewrite() && !hasNewEntries && !slices.ContainsFunc(p.Pages, isNew)
+		if d == nil || p.After.IndexSet == "" || isOnlyActivation { // no new state
 			continue
 		}
-		hasNewEntries := p.Before.IndexSet != p.After.IndexSet || len(p.AddedTerms)+len(p.RemovedTerms) > 0
-		// The put of a large copy may lack the page with its schema version.
-		mayBeOld := d.SchemaVersion > 0 && (p.Full && d.IsOldCopy(p.Pages) || !p.Full && t.programsDiffer.Load())
-		if mayBeOld || hasNewEntries && len(d.Indexes()) > 0 {
-			note(p.Key)
+		if p.Full && (len(d.Indexes()) > 0 || d.IsOldCopy(p.Pages)) {
+			t.noteWritten(p.Key, slices.Clone(p.Pages), p.After.Bytes)
+		} else if !p.Full && (isRollout || hasNewEntries) {
+			t.noteWritten(p.Key, nil, 0)
 		}
 	}
 }
 
-func (t *trial) noteWritten(k protocol.Key) {
+func (t *trial) noteWritten(k protocol.Key, pages []protocol.Page, bytes int) {
 	t.mu.Lock()
-	if len(t.written) < maxWrittenKeys {
-		t.written[k] = true
+	if t.writtenBytes < maxWrittenBytes {
+		t.written[k] = pages
+		t.writtenBytes += bytes + writtenOverhead
 	} else {
-		t.needsPass = true
+		t.hasDropped = true
 	}
 	t.mu.Unlock()
 	syncx.Signal(t.wake)
 }
 
 // AwaitTrial waits until all copies that were written so far are tried, and the Raft log has the findings.
-// If ctx ends first, the next call for an equal occasion continues this wait. Otherwise no call would
+// Later calls for an equal occasion wait for the same round, unless it has failed. Otherwise no call would
 // succeed while steady writes make each round last longer than ctx.
 func (t *trial) AwaitTrial(ctx context.Context, occasion any) error {
 	if len(t.types()) == 0 {
 		return nil
 	}
 	t.mu.Lock()
-	round := cmp.Or(t.awaited[occasion], t.next)
-	t.awaited[occasion] = round
+	round := t.awaited[occasion]
+	if round == nil {
+		round = t.next
+		t.awaited[occasion] = round
+		t.needsPass = t.needsPass || t.hasDropped
+	}
 	t.mu.Unlock()
 	syncx.Signal(t.wake)
 	select {
 	case <-round.done:
-		t.mu.Lock()
-		delete(t.awaited, occasion)
-		t.mu.Unlock()
+		if round.err != nil {
+			t.mu.Lock()
+			delete(t.awaited, occasion)
+			t.mu.Unlock()
+		}
 		return round.err
 	case <-ctx.Done():
 		return fmt.Errorf("try the program on the stored states: %w", ctx.Err())
@@ -160,54 +157,69 @@ func (t *trial) runTrial() {
 	w := t.Coordinator.Watch()
 	defer w.Close()
 	var findings *host.Findings
+	var round *trialRound
 	var nextPass time.Time
-	hasPeerFindings := false
+	var hasPeerFindings, isReported bool // since the last pass
+	markPassed := sync.OnceFunc(func() { close(t.passed) })
 	markPeersPassed := sync.OnceFunc(func() { close(t.passedPeers) })
-	for disputes := ""; ; {
+	for disputes := 0; ; {
 		p := t.Placement()
-		t.programsDiffer.Store(len(p.TypeSets) > 1)
+		t.mu.Lock()
+		if round == nil {
+			round = t.next
+			t.next = &trialRound{done: make(chan struct{})}
+		}
+		isDisputing := len(p.DisputesOf(t.ID)) > 0
+		if !isDisputing && !t.hasDropped {
+			nextPass = time.Now().Add(retrialPause)
+		}
 		// Another member's new dispute starts a pass here too, because this member may have the same program.
 		// Otherwise it could go on owning keys without a dispute, and the index would never be rebuilt.
 		before := disputes
-		disputes = t.disputesOfOthers(p)
-		isDue := disputes != before && disputes != "" || t.isDisputing(p) && !time.Now().Before(nextPass)
-		round, needsPass := t.beginRound()
-		if needsPass || isDue {
+		disputes = 0
+		for _, id := range allBut(p, t.ID) {
+			disputes += len(p.DisputesOf(id))
+		}
+		isDue := t.needsPass || disputes > before && !isDisputing || !time.Now().Before(nextPass)
+		if self, _ := p.Member(t.ID); isDue && p.Running == nil && !self.Refilling { // else the pass may miss a spool
+			t.hasDropped = false
+		}
+		t.needsPass = false
+		t.mu.Unlock()
+		if isDue {
 			began := time.Now()
 			findings = t.Host.NewFindings()
-			hasPeerFindings = false
+			hasPeerFindings, isReported = false, false
 			round.err = t.tryAll(findings)
+			if round.err != nil { // the engine has stopped
+				close(round.done)
+				return
+			}
 			nextPass = time.Now().Add(retrialPause + retrialCost*time.Since(began))
+		} else {
+			t.tryWritten(findings)
 		}
 		// Before this process has registered, its placement may be old, and the others need not answer it.
 		if p := t.Placement(); !hasPeerFindings && t.isRegisteredIn(p) {
 			t.tryPeers(findings, p)
 			hasPeerFindings = true
 		}
-		if round.err == nil {
-			round.err = t.tryWritten(findings)
+		report := t.publish(findings)
+		markPassed()
+		if isReported { // only a pass withdraws a dispute, because another member may have reported it; see reindex
+			report.Disputes = append(t.Placement().DisputesOf(t.ID), report.Disputes...)
 		}
-		if round.err != nil { // the engine has stopped
-			close(round.done)
-			return
-		}
-		t.publish(findings)
-		if hasPeerFindings {
+		if hasPeerFindings { // until then the Raft log takes no report, so the round goes on
 			markPeersPassed()
-		}
-		round.err = t.report()
-		close(round.done)
-
-		var timer <-chan time.Time
-		if round.err != nil {
-			timer = time.After(maxRoundInterval)
-		} else if t.isDisputing(t.Placement()) {
-			timer = time.After(time.Until(nextPass))
+			round.err = t.report(report)
+			isReported = isReported || round.err == nil
+			close(round.done)
+			round = nil
 		}
 		select {
 		case <-t.wake:
 		case <-w.C():
-		case <-timer:
+		case <-time.After(maxRoundInterval):
 		case <-t.ctx.Done():
 			return
 		}
@@ -217,32 +229,6 @@ func (t *trial) runTrial() {
 func (t *trial) isRegisteredIn(p *membership.Placement) bool {
 	m, _ := p.Member(t.ID)
 	return t.isSelf(m)
-}
-
-func (t *trial) beginRound() (round *trialRound, needsPass bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	round = t.next
-	needsPass = t.needsPass
-	t.next = &trialRound{done: make(chan struct{})}
-	t.needsPass = false
-	return round, needsPass
-}
-
-// disputesOfOthers returns a text that changes with the disputes of the other members, or "" if they have none.
-func (t *trial) disputesOfOthers(p *membership.Placement) (text string) {
-	for _, s := range p.Builds {
-		for _, id := range s.DisputedBy {
-			if id != t.ID && !s.IsRebuilding { // a rebuild writes all copies, so they are tried anyway
-				text += fmt.Sprintln(id, s.Build)
-			}
-		}
-	}
-	return text
-}
-
-func (t *trial) isDisputing(p *membership.Placement) bool {
-	return slices.ContainsFunc(p.Builds, func(s membership.BuildState) bool { return slices.Contains(s.DisputedBy, t.ID) })
 }
 
 // tryAll tries all copies of the types that need it.
@@ -256,15 +242,21 @@ func (t *trial) tryAll(f *host.Findings) error {
 				return err
 			}
 			for _, x := range page.Copies {
-				if x.Pages == nil { // the Raft log is still being read, or the key is on its way here
-					t.noteWritten(protocol.Key{Type: d.Name, Name: x.Name})
-				} else {
-					f.Try(d, x.Name, protocol.NewPages(x.Pages))
+				k := protocol.Key{Type: d.Name, Name: x.Name}
+				t.mu.Lock()
+				if pages, isWritten := t.written[k]; isWritten { // they may be newer, and need no second trial
+					x.Pages = pages
+					delete(t.written, k)
 				}
+				t.mu.Unlock()
+				t.tryCopy(f, k, x.Pages)
 			}
-			// Otherwise the writes during a long pass would exceed maxWrittenKeys, and cause the next one.
-			if err := t.tryWritten(f); err != nil {
-				return err
+			// A long pass must not cause the next one. But it must end even if writes are faster than their trial.
+			t.mu.Lock()
+			isUrgent := t.writtenBytes > maxWrittenBytes/2 && !t.hasDropped
+			t.mu.Unlock()
+			if isUrgent {
+				t.tryWritten(f)
 			}
 		}
 	}
@@ -272,45 +264,51 @@ func (t *trial) tryAll(f *host.Findings) error {
 }
 
 // tryWritten tries the copies that were noted since its last call.
-func (t *trial) tryWritten(f *host.Findings) error {
+func (t *trial) tryWritten(f *host.Findings) {
 	t.mu.Lock()
-	keys := t.written
-	t.written = map[protocol.Key]bool{}
+	copies := t.written
+	t.written = map[protocol.Key][]protocol.Page{}
+	t.writtenBytes = 0
 	t.mu.Unlock()
-	for k := range keys {
-		var pages []protocol.Page
-		if err := t.Engine.With(t.ctx, k, func(c *core.Core) { _, pages = c.State(k) }); err != nil {
-			return err
-		}
-		f.Try(t.types()[k.Type], k.Name, protocol.NewPages(pages))
+	for k, pages := range copies {
+		t.tryCopy(f, k, pages)
 	}
-	return nil
 }
 
-// publish makes the findings known to the other goroutines, and logs each new dispute.
-func (t *trial) publish(f *host.Findings) {
-	r := &trialResult{report: f.Report(), migrations: f.MigrateResults(), witnesses: f.Witnesses()}
+// tryCopy tries a copy, and disputes the builds in which its entries stay different. Without pages, it reads
+// this member's. A listing omits them while the Raft log is being read, or the key is on its way here.
+func (t *trial) tryCopy(f *host.Findings, k protocol.Key, pages []protocol.Page) {
+	if pages == nil && t.Engine.With(t.ctx, k, func(c *core.Core) { _, pages = c.State(k) }) != nil {
+		return // the engine has stopped, and so does the member
+	}
+	for _, b := range f.Try(t.types()[k.Type], k.Name, protocol.NewPages(pages)) {
+		if !t.reindex(f, k, b) {
+			f.Dispute(b, k.Name)
+		}
+	}
+}
+
+// publish makes the findings known to the other goroutines, logs each new dispute, and returns the report.
+func (t *trial) publish(f *host.Findings) membership.Trial {
+	r := &trialResult{report: f.Report(), migrations: f.MigrateResults(), witnesses: maps.Clone(f.Witnesses)}
 	r.report.Member = t.ID
 	r.report.Start = t.StartNumber()
-	r.disputes = r.report.DisputesIn(t.Placement())
+	r.report.Disputes = r.report.DisputesIn(t.Placement())
 	old := t.result.Swap(r)
-	if old == nil {
-		close(t.passed)
-	}
-	for _, b := range r.disputes {
-		isNew := old == nil || !slices.Contains(old.disputes, b)
+	for _, b := range r.report.Disputes {
+		isNew := !slices.Contains(old.report.Disputes, b)
 		if isNew && t.Placement().BuildOf(b.Type, b.Index).Build == b { // a stale copy may be in an earlier build
 			t.Logger.Warn("this program finds other values than an index has stored; "+
 				"it is rebuilt when the rollout is final, but not before cluster version 2",
 				"member", t.ID, "type", b.Type, "index", b.Index)
 		}
 	}
+	return r.report
 }
 
-// report brings the Raft log up to date with the findings.
-func (t *trial) report() error {
-	p, report := t.Placement(), t.result.Load().report
-	if p.Cluster() < upgrade.Trials || !report.WouldChange(p) {
+// report commits a report, unless the Raft log has it already.
+func (t *trial) report(report membership.Trial) error {
+	if p := t.Placement(); p.Cluster() < upgrade.Trials || !report.WouldChange(p) {
 		return nil
 	}
 	ctx, done := context.WithTimeout(t.ctx, attemptTimeout)

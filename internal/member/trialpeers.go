@@ -1,16 +1,18 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/peer"
 	"chainmail/internal/syncx"
+	"chainmail/ring"
 )
 
 // A change of Migrate or of an index may affect only keys of which this member is no replica. It would then
@@ -29,76 +31,109 @@ const (
 	// peerTrialTimeout is how long one of these requests may take. A silent member must not keep this one
 	// from starting, and its keys have other replicas.
 	peerTrialTimeout = time.Second
+	// reindex makes maxReindexes attempts, which gives the senior replica time to act.
+	maxReindexes = 10
+	reindexPause = 100 * time.Millisecond
 )
 
 // answerWitnesses answers requestWitnesses.
 func (t *trial) answerWitnesses(_ context.Context, typ string) (keys []string, _ error) {
-	return t.findings().witnesses[typ], nil
+	return t.result.Load().witnesses[typ], nil
 }
 
 // tryPeers tries copies of the other members, for the types of which this member does not store all keys.
 func (t *trial) tryPeers(f *host.Findings, p *membership.Placement) {
-	var mu sync.Mutex // guards f
 	for _, d := range t.types() {
 		if membership.In(p.Base, t.ID) && len(p.Base) <= p.Count(d.Name) {
 			continue
 		}
-		compare := func(x protocol.ListedCopy) {
-			mu.Lock()
-			defer mu.Unlock()
-			f.Compare(d, x.Name, protocol.NewPages(x.Pages))
+		read := func(_ context.Context, m ring.Member) ([]protocol.ListedCopy, error) {
+			return t.readPeer(p, m.ID, d.Name)
 		}
-		var wg sync.WaitGroup
-		for _, m := range p.Members {
-			if m.ID != t.ID && !m.Down && membership.In(p.Base, m.ID) {
-				wg.Go(func() { t.readPeer(p, m.ID, d.Name, compare) })
+		isTried := map[string]bool{} // several members list each key
+		for _, answer := range syncx.FanOut(t.ctx, p.Base, read) {
+			for _, x := range answer.Value {
+				if at, _ := t.Reporter.Locate(d.Name, x.Name); !isTried[x.Name] && !slices.Contains(at.Replicas, t.ID) {
+					isTried[x.Name] = true
+					t.tryCopy(f, protocol.Key{Type: d.Name, Name: x.Name}, x.Pages)
+				}
 			}
 		}
-		wg.Wait()
 	}
 }
 
-// readPeer calls f with the witnesses of a member, and then with its first copies of a type. It ends at the
-// first request that fails.
-func (t *trial) readPeer(p *membership.Placement, member, typ string, f func(protocol.ListedCopy)) {
-	witnesses, err := t.askWitnesses(p, member, typ)
-	if err != nil {
-		return
-	}
-	others := allBut(p, member)
-	bytesLeft := maxPeerBytes / len(p.Base)
-	read := func(prefix, after string, limit int) (protocol.Listing, error) {
-		q := protocol.CopyQuery{Index: protocol.ByName, Type: typ, Prefix: prefix, After: after, Limit: limit, Without: others}
-		page, err := askPeer(t.ctx, func(ctx context.Context) (protocol.Listing, error) {
-			return t.Scanner.CopiesAt(ctx, member, q)
-		})
-		for _, x := range page.Copies {
-			bytesLeft -= x.Bytes
-			f(x)
-		}
-		return page, err
-	}
-	// The member that has named this one's witnesses may be down, but their keys have other replicas.
-	for _, key := range slices.Concat(witnesses, t.findings().witnesses[typ]) {
-		if _, err := read(key, "", 1); err != nil { // a key is the first with its name as a prefix
-			return
-		}
-	}
-	page := protocol.Listing{More: true}
-	for left := maxPeerCopies / len(p.Base); err == nil && page.More && left > 0 && bytesLeft > 0; left -= len(page.Copies) {
-		page, err = read("", page.Next, min(left, trialPage))
-	}
-}
-
-// askWitnesses returns the keys of a type that have made a member dispute an index.
-func (t *trial) askWitnesses(p *membership.Placement, member, typ string) ([]string, error) {
-	isDisputed := func(s membership.BuildState) bool {
-		return s.Build.Type == typ && slices.Contains(s.DisputedBy, member)
-	}
-	if !slices.ContainsFunc(p.Builds, isDisputed) {
+// readPeer returns the witnesses of another member that is up, and then its first copies of a type. It ends at
+// the first request that fails.
+func (t *trial) readPeer(p *membership.Placement, member, typ string) (copies []protocol.ListedCopy, err error) {
+	if m, _ := p.Member(member); member == t.ID || m.Down {
 		return nil, nil
 	}
-	return askPeer(t.ctx, func(ctx context.Context) ([]string, error) { return requestWitnesses.Call(ctx, t.To(member), typ) })
+	var witnesses []string
+	if len(p.DisputesOf(member)) > 0 {
+		witnesses, err = askPeer(t.ctx, func(ctx context.Context) ([]string, error) { return requestWitnesses.Call(ctx, t.To(member), typ) })
+	}
+	// The member that has named this one's witnesses may be down, but their keys have other replicas.
+	for _, key := range slices.Concat(witnesses, t.result.Load().witnesses[typ]) {
+		// A key is the first with its name as a prefix.
+		witness, err := t.copiesAt(member, protocol.CopyQuery{Type: typ, Prefix: key, Limit: 1})
+		if err != nil {
+			return copies, err
+		}
+		copies = append(copies, witness.Copies...)
+	}
+	page := protocol.Listing{More: true}
+	for bytes := 0; err == nil && page.More && len(copies) < maxPeerCopies/len(p.Base) && bytes < maxPeerBytes/len(p.Base); {
+		page, err = t.copiesAt(member, protocol.CopyQuery{Type: typ, After: page.Next, Limit: trialPage})
+		copies = append(copies, page.Copies...)
+		for _, x := range page.Copies {
+			bytes += x.Bytes
+		}
+	}
+	return copies, err
+}
+
+// reindex has the owner of a key write its entries in a ready build again, and reports whether they are this
+// program's then. They may come from a canary whose change no earlier state has shown. If the owner still runs
+// it, the replica that has run longest reports a dispute for it, and the next owner corrects the key.
+func (t *trial) reindex(f *host.Findings, k protocol.Key, b membership.Build) bool {
+	ctx, done := context.WithTimeout(t.ctx, requestTimeout)
+	defer done()
+	d := t.types()[k.Type]
+	for suspect, left := "", maxReindexes; left > 0 && ctx.Err() == nil; left-- {
+		p := t.Placement()
+		at, _ := t.Reporter.Locate(k.Type, k.Name)
+		owner, _ := p.Member(at.Owner)
+		// An owner that is starting may not have found the difference yet. It would convert key after key.
+		if s := p.BuildOf(b.Type, b.Index); s.Build != b || s.IsRebuilding || !t.isRegisteredIn(p) || owner.Phase != membership.Serving {
+			return false
+		}
+		convertErr := d.Convert(ctx, t.Caller, k.Name)
+		page, err := t.copiesAt(owner.ID, protocol.CopyQuery{Type: k.Type, Prefix: k.Name, Limit: 1})
+		differs := func(x protocol.ListedCopy) bool {
+			// A copy may be too large for a listing.
+			if len(x.Pages) == 0 && t.Engine.With(t.ctx, k, func(c *core.Core) { _, x.Pages = c.State(k) }) != nil {
+				return true
+			}
+			return x.Name == k.Name && slices.Contains(f.Try(d, k.Name, protocol.NewPages(x.Pages)), b)
+		}
+		if err == nil && !slices.ContainsFunc(page.Copies, differs) {
+			return true
+		}
+		isConfirmed := cmp.Or(err, convertErr) == nil && owner.ID == suspect
+		if isConfirmed && owner.ID != t.ID && membership.Senior(p, k.Type, at.Replicas) == t.ID {
+			_ = t.report(membership.Trial{Member: owner.ID, Start: owner.Start, Disputes: append(p.DisputesOf(owner.ID), b)})
+		}
+		suspect = owner.ID // one attempt proves nothing, because the call may have gone to the former owner
+		syncx.Sleep(ctx, reindexPause)
+	}
+	return false
+}
+
+// copiesAt lists the copies of a member by name, with their pages.
+func (t *trial) copiesAt(member string, q protocol.CopyQuery) (protocol.Listing, error) {
+	q.Index = protocol.ByName
+	q.Without = allBut(t.Placement(), member)
+	return askPeer(t.ctx, func(ctx context.Context) (protocol.Listing, error) { return t.Scanner.CopiesAt(ctx, member, q) })
 }
 
 // askPeer repeats a request until it succeeds or peerTrialTimeout has passed. Just after its registration, a

@@ -50,6 +50,11 @@ func (r *Reporter) indexStatus(ctx context.Context, p *membership.Placement, sum
 			sum.Silent = append(sum.Silent, answer.Target.ID)
 			continue
 		}
+		if m, _ := p.Member(answer.Target.ID); m.DiskFull && answer.Value.Unindexed > 0 { // it ignores the new entries
+			sum.Silent = append(sum.Silent, m.ID)
+			sum.Problem = max(sum.Problem, "the disk of member "+m.ID+" is full")
+			continue
+		}
 		sum.Indexed += answer.Value.Indexed
 		sum.Unindexed += answer.Value.Unindexed
 		sum.Failed += answer.Value.Failed
@@ -178,6 +183,9 @@ func (r *Reporter) localIndexStatus(ctx context.Context, c membership.Constraint
 	}
 	if s.Unindexed+s.Failed > 0 {
 		s.Problem = r.Host.IndexProblem(typ, index)
+	}
+	if s.Unindexed > 0 && build.IsRebuilding {
+		s.Problem = cmp.Or(s.Problem, "copies on member "+r.ID+" are not indexed or not tried yet")
 	}
 	return s, nil
 }

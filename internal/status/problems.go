@@ -252,6 +252,12 @@ func (l *problemList) addPrograms(f facts) {
 	for _, r := range f.placement.Rollouts() {
 		l.add(levelNotice, r.String(), "")
 	}
+	for _, s := range f.placement.Builds {
+		if s.IsRebuilding {
+			l.add(levelNotice, fmt.Sprintf("index %q of type %q is unavailable during its rebuild: %s", s.Build.Index, s.Build.Type,
+				cmp.Or(f.placement.WhyRebuildWaits(s), "the members index their keys")), "cluster index status")
+		}
+	}
 	for _, typ := range slices.Sorted(maps.Keys(f.placement.Replicas)) {
 		with := f.placement.Knowing(typ, "")
 		missingOn := f.needed(func(m admin.MemberStatus) bool { return !slices.Contains(with, m.ID) })

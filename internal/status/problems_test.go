@@ -49,6 +49,11 @@ func TestEachProblemIsListedOnceWithItsRemedy(t *testing.T) {
 		}},
 		{"bad: the disk is full on c", func(f *facts) { f.activity.Members[2].Store.Full = true }},
 		{"bad: member c cannot serve: why", func(f *facts) { f.activity.Members[2].Problem = "why" }},
+		{`notice: index "mail" of type "user" is unavailable during its rebuild: the program on b finds`, func(f *facts) {
+			f.placement.Builds = []membership.BuildState{{Build: membership.Build{Type: "user", Index: "mail"},
+				IsRebuilding: true, DisputedBy: []string{"b"}}}
+			f.placement.Replicas = map[string]int{"": 3}
+		}},
 		{"bad: delivery is paused", func(f *facts) { f.placement.Delivery.Paused = true }},
 		{"bad: calls fail", func(f *facts) { f.activity.Blocked = make([]admin.BlockedKey, 2) }},
 		{"warning: member a is not ready: why", func(f *facts) { f.Checks = []admin.Check{{Why: "why"}, {Why: "its effect"}} }},

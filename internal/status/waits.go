@@ -237,7 +237,7 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	case m.Refilling:
 		return one(v.ages[isRefilling+w.Member], progressHint, "it has lost its copies and fetches them again")
 	}
-	return one(stage, progressHint, "it fetches or compares copies")
+	return one(stage, progressHint, "it fetches or compares copies, or tries its program on them")
 }
 
 const progressHint = "wait; the lines \"filling\" of cluster change status show how far it is"

@@ -135,3 +135,7 @@ const FrozenStepIDs = 5
 // ExportChecksums is the cluster version from which an export has checksums of the values that are also in raw. An
 // older member would refuse to import such a row.
 const ExportChecksums = 5
+
+// AbsentObjectors is the cluster version from which a rebuild ends although a member that is down or not on the
+// ring disputes it. An older member would reject that command.
+const AbsentObjectors = 5

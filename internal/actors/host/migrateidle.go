@@ -79,7 +79,7 @@ func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, foun
 	// While members differ, only the keys that are in use are converted. A change of members could
 	// otherwise leave many keys to replicas that cannot read them.
 	p := h.cfg.Caller.Placements.Placement()
-	if found == 0 || p.Schemas[typ] != d.SchemaVersion || membership.HasMemberBehind(p, typ) {
+	if found == 0 || p.Schemas[typ] != d.SchemaVersion || len(membership.MembersBehind(p, typ)) > 0 {
 		return
 	}
 	h.convertAll(ctx, copies, d, d.isOld, func(_ string, err error) {
@@ -125,7 +125,7 @@ func (h *Host) eachInShare(ctx context.Context, copies CopyLister, d *Type, sele
 	var absent []string // Copies returns a key's pages only on its first replica that is not one of these
 	p := h.cfg.Caller.Placements.Placement()
 	for _, m := range p.Members {
-		if m.Down || !membership.Maintains(p, m, d.Name) {
+		if m.Down || m.DiskFull || !membership.Maintains(p, m, d.Name) { // a full disk lacks the newest keys
 			absent = append(absent, m.ID)
 		}
 	}

@@ -31,10 +31,14 @@ const (
 // Findings collects what this member's program makes of stored states. It stores nothing, and activates no
 // actor. It is not safe for concurrent use.
 type Findings struct {
+	// Witnesses has for each type some keys whose states show all its disputes.
+	Witnesses map[string][]string
+
 	h           *Host
-	disputes    map[membership.Build][]string // see Witnesses
-	unindexable map[membership.Build]string   // the first key for which the function of the index has failed
-	conversions map[conversionID]*conversionTrial
+	disputes    map[membership.Build]bool
+	unindexable map[membership.Build]string      // the first key for which the function of the index has failed
+	changes     map[conversionID]map[string]bool // see membership.Conversion
+	migrations  map[*Type]*MigrateResult
 	hangs       map[*Type]int // see maxHangs
 	samples     []membership.Sample
 }
@@ -44,14 +48,6 @@ type conversionID struct {
 	from int // a schema version
 }
 
-// conversionTrial is what Migrate has made of the states of one type and schema version.
-type conversionTrial struct {
-	changes       map[string]bool // see membership.Conversion
-	tried, failed int
-	hasFailed     map[string]bool // by the name of a counted key; see maxCountedKeys
-	failure       string          // the first one, without the names of keys
-}
-
 // NeedsTrial reports whether d has functions of the application that a trial can run.
 func (d *Type) NeedsTrial() bool {
 	return d.library() == "" && (d.SchemaVersion > 0 || len(d.indexes) > 0)
@@ -59,14 +55,16 @@ func (d *Type) NeedsTrial() bool {
 
 // NewFindings returns findings that have only what the program makes of sample states.
 func (h *Host) NewFindings() *Findings {
-	f := &Findings{h: h, disputes: map[membership.Build][]string{}, unindexable: map[membership.Build]string{},
-		conversions: map[conversionID]*conversionTrial{}, hangs: map[*Type]int{}}
+	f := &Findings{h: h, Witnesses: map[string][]string{}, disputes: map[membership.Build]bool{},
+		unindexable: map[membership.Build]string{}, changes: map[conversionID]map[string]bool{},
+		migrations: map[*Type]*MigrateResult{}, hangs: map[*Type]int{}}
 	for _, d := range h.cfg.Types {
 		for from := max(d.SchemaVersion-maxSampledVersions, 0); from < d.SchemaVersion; from++ {
 			x := f.await(d, func() stateTrial { return d.trySample(from) })
-			maps.Copy(f.conversion(d, from).changes, x.changes) // Migrate need not accept the sample
+			f.addChanges(conversionID{d, from}, x.changes) // Migrate need not accept the sample
 		}
 		if d.NeedsTrial() {
+			f.migrations[d] = &MigrateResult{Type: d, hasFailed: map[string]bool{}}
 			x := f.await(d, func() stateTrial { return stateTrial{samples: d.sampleIndexes()} })
 			f.samples = append(f.samples, x.samples...)
 		}
@@ -74,68 +72,42 @@ func (h *Host) NewFindings() *Findings {
 	return f
 }
 
-func (f *Findings) conversion(d *Type, from int) *conversionTrial {
-	id := conversionID{d, from}
-	if f.conversions[id] == nil {
-		f.conversions[id] = &conversionTrial{changes: map[string]bool{}, hasFailed: map[string]bool{}}
+func (f *Findings) addChanges(id conversionID, changes map[string]bool) {
+	if f.changes[id] == nil {
+		f.changes[id] = map[string]bool{}
 	}
-	return f.conversions[id]
+	maps.Copy(f.changes[id], changes)
 }
 
-// Try is Compare for a state that this member stores. It also counts it in MigrateResults.
-func (f *Findings) Try(d *Type, key string, pages protocol.Pages) {
-	if c, err := f.compare(d, key, pages); c != nil {
-		f.countConversion(c, protocol.Key{Type: d.Name, Name: key}, err)
-	}
-}
-
-// Compare converts a stored state of type d, and compares its entries in the indexes with this program's.
-func (f *Findings) Compare(d *Type, key string, pages protocol.Pages) {
-	_, _ = f.compare(d, key, pages)
-}
-
-// compare returns the trial of the conversion that the state needs, or nil, and why it cannot be loaded.
-func (f *Findings) compare(d *Type, key string, pages protocol.Pages) (c *conversionTrial, _ error) {
+// Try converts a stored state of type d. It returns the builds in which the state has other entries than this
+// program would write, except for those that are disputed already.
+func (f *Findings) Try(d *Type, key string, pages protocol.Pages) []membership.Build {
 	from, err := kinds.SchemaVersion(pages.Data(schemaPage))
 	builds := d.buildsIn(protocol.IndexSetOf(pages))
 	isOld := from < d.SchemaVersion
 	if err != nil || !pages.HasState() || from > d.SchemaVersion || !isOld && len(builds) == 0 {
-		return nil, nil
+		return nil
 	}
 	k := protocol.Key{Type: d.Name, Name: key}
 	x := f.await(d, func() stateTrial { return d.tryState(k, pages, builds) })
 	if isOld {
-		c = f.conversion(d, from)
-		maps.Copy(c.changes, x.changes)
-	}
-	for _, b := range x.differing {
-		f.dispute(b, key)
+		f.addChanges(conversionID{d, from}, x.changes)
+		f.countConversion(f.migrations[d], k, x.err)
 	}
 	for _, b := range x.unindexable {
 		// One bad key must not cost all others their index.
-		if first, hasFailed := f.unindexable[b]; !hasFailed {
-			f.unindexable[b] = key
-		} else if first != key {
-			f.dispute(b, first, key)
+		f.unindexable[b] = cmp.Or(f.unindexable[b], key)
+		if f.unindexable[b] != key {
+			x.differing = append(x.differing, b)
 		}
 	}
-	return c, x.err
+	return slices.DeleteFunc(x.differing, func(b membership.Build) bool { return f.disputes[b] })
 }
 
-// dispute notes that some keys show a build to be wrong. The first ones stay its witnesses.
-func (f *Findings) dispute(b membership.Build, keys ...string) {
-	if f.disputes[b] == nil {
-		f.disputes[b] = keys
-	}
-}
-
-// Witnesses returns for each type some keys whose states show all its disputes.
-func (f *Findings) Witnesses() map[string][]string {
-	keys := map[string][]string{}
-	for b, witnesses := range f.disputes {
-		keys[b.Type] = append(keys[b.Type], witnesses...)
-	}
-	return keys
+// Dispute notes that a key shows a build to be wrong, after Try has returned that build.
+func (f *Findings) Dispute(b membership.Build, key string) {
+	f.disputes[b] = true
+	f.Witnesses[b.Type] = slices.Compact(slices.Concat(f.Witnesses[b.Type], []string{cmp.Or(f.unindexable[b], key), key}))
 }
 
 // await returns the result of run, which calls functions of the application. If these do not return, the
@@ -161,23 +133,23 @@ func (f *Findings) await(d *Type, run func() stateTrial) stateTrial {
 
 // countConversion counts keys, and not their trials. A key is tried again after each write, so a few busy
 // ones would otherwise hide that Migrate fails for the others.
-func (f *Findings) countConversion(c *conversionTrial, k protocol.Key, err error) {
-	hadFailed, isCounted := c.hasFailed[k.Name]
+func (f *Findings) countConversion(r *MigrateResult, k protocol.Key, err error) {
+	hadFailed, isCounted := r.hasFailed[k.Name]
 	if !isCounted {
-		c.tried++
-		if c.tried <= maxCountedKeys {
-			c.hasFailed[k.Name] = false
+		r.Tried++
+		if r.Tried <= maxCountedKeys {
+			r.hasFailed[k.Name] = false
 		}
 	}
 	if err == nil || hadFailed {
 		return
 	}
-	c.failed++
-	if c.failed <= maxCountedKeys {
-		c.hasFailed[k.Name] = true
+	r.Failed++
+	if r.Failed <= maxCountedKeys {
+		r.hasFailed[k.Name] = true
 	}
-	if c.failure == "" {
-		c.failure = (&instance{h: f.h, key: k}).redact(err)
+	if r.Failure == "" {
+		r.Failure = (&instance{h: f.h, key: k}).redact(err)
 	}
 }
 
@@ -239,9 +211,12 @@ func (f *Findings) Report() (t membership.Trial) {
 	t.Disputes = slices.SortedFunc(maps.Keys(f.disputes), func(a, b membership.Build) int {
 		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Mark(), b.Mark()))
 	})
-	for _, id := range f.sortedConversions() {
+	byName := func(a, b conversionID) int {
+		return cmp.Or(cmp.Compare(a.d.Name, b.d.Name), cmp.Compare(a.from, b.from))
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(f.changes), byName) {
 		// One conversion is reported even without changes. It tells readers that Migrate was tried.
-		if changes := f.conversions[id].changes; len(changes) > 0 || id.from == id.d.SchemaVersion-1 {
+		if changes := f.changes[id]; len(changes) > 0 || id.from == id.d.SchemaVersion-1 {
 			t.Conversions = append(t.Conversions, membership.Conversion{Type: id.d.Name, From: id.from,
 				To: id.d.SchemaVersion, Changes: slices.Sorted(maps.Keys(changes))})
 		}
@@ -249,27 +224,23 @@ func (f *Findings) Report() (t membership.Trial) {
 	return t
 }
 
-func (f *Findings) sortedConversions() []conversionID {
-	return slices.SortedFunc(maps.Keys(f.conversions), func(a, b conversionID) int {
-		return cmp.Or(cmp.Compare(a.d.Name, b.d.Name), cmp.Compare(a.from, b.from))
-	})
-}
-
-// MigrateResult counts the stored states of one type and schema version on which Migrate was tried.
+// MigrateResult counts the stored states of one type on which Migrate was tried. All earlier schema versions
+// count together, because the oldest one keeps only the keys for which Migrate has failed before.
 type MigrateResult struct {
 	Type          *Type
 	Tried, Failed int
-	Failure       string // the first one
+	Failure       string          // the first one, without the names of keys
+	hasFailed     map[string]bool // by the name of a counted key; see maxCountedKeys
 }
 
 // IsBroken reports whether Migrate fails for more than a few bad keys.
 func (r MigrateResult) IsBroken() bool { return r.Failed > 1 && r.Failed*statesPerFailure > r.Tried }
 
-// MigrateResults returns a result for each type and earlier schema version of which states were tried.
+// MigrateResults returns a result for each type of which earlier states were tried.
 func (f *Findings) MigrateResults() (all []MigrateResult) {
-	for _, id := range f.sortedConversions() {
-		if c := f.conversions[id]; c.tried > 0 {
-			all = append(all, MigrateResult{Type: id.d, Tried: c.tried, Failed: c.failed, Failure: c.failure})
+	for _, d := range f.h.cfg.Types {
+		if r := f.migrations[d]; r != nil && r.Tried > 0 {
+			all = append(all, *r)
 		}
 	}
 	return all

@@ -1,0 +1,251 @@
+package actor_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/internal/machine"
+	"chainmail/internal/syncx"
+	"chainmail/internal/test/testenv"
+)
+
+// hiddenAge is an age that no sample state has.
+const hiddenAge = 99
+
+// usersHiding returns the type user whose index mail omits the users of hiddenAge.
+func usersHiding() userProgram {
+	p := indexedUsers()
+	p.byMail = actor.Unique(p.typ, "mail", func(u *user) []string {
+		if u.Age == hiddenAge {
+			return nil
+		}
+		return []string{u.Mail}
+	})
+	return p
+}
+
+// keyOf returns a key whose first replicas are the given members, in this order.
+func (r *userRollout) keyOf(members ...string) string {
+	key := "ada"
+	for !slices.Equal(must(r.Any().Admin().Locate("user", key)).Replicas[:len(members)], members) {
+		key += "+"
+	}
+	return key
+}
+
+// wantReady checks that the index is ready in its first build, and which members it excludes.
+func (r *userRollout) wantReady(excluded ...string) {
+	r.t.Helper()
+	got, build := r.status(), coordinator.Of(r.Node(2)).Placement().BuildOf("user", "mail").Build
+	if got.Unindexed > 0 || build.Number > 0 || !slices.Equal(got.Excluded, excluded) {
+		r.t.Errorf("got %+v in build %d, want the first build, ready, without %v", got, build.Number, excluded)
+	}
+}
+
+func TestCanaryThatIndexesANewFieldOwnsNoKeys(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := newUserRollout(t)
+		next := indexedUsers()
+		actor.Unique(next.typ, "mail", func(u *user) []string { return append([]string{u.Mail}, u.Cities...) })
+		r.deploy(next, 0)
+		r.wantReady("m0")
+	})
+}
+
+// Neither a stored state nor a sample shows the change, so the canaries own keys until one of them writes such a state.
+func TestWriteOfACanaryCostsTheOldProgramNothing(t *testing.T) {
+	old, hiding := indexedUsers("mail"), usersHiding()
+	for name, x := range map[string]struct {
+		members   int
+		old, next userProgram
+		canaries  []int
+		restarted []int // with the old program, after the canaries
+		want      string
+	}{
+		"other entries":          {3, old, hiding, []int{0}, nil, "=m"},
+		"unchanged entries":      {3, hiding, old, []int{0}, nil, ""},
+		"two canaries":           {3, old, hiding, []int{1, 0}, nil, "=m"},
+		"restarted old member":   {3, old, hiding, []int{0}, []int{1}, "=m"},
+		"members without a copy": {5, old, hiding, []int{0}, nil, "=m"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if x.members > 3 {
+				testenv.SkipUnlessNightly(t)
+			}
+			testenv.VirtualTime(t, func(t *testing.T) {
+				r := startUsers(t, x.members, x.old)
+				r.deploy(x.next, x.canaries...)
+				r.deploy(x.old, x.restarted...)
+				key, want := r.keyOf("m0", "m1"), ""
+				if x.want != "" {
+					want = key + x.want
+				}
+				setUser(t, r, key, user{Mail: "m"}, nil)
+				setUser(t, r, key, user{Mail: "m", Age: hiddenAge}, nil)
+				for _, pause := range []time.Duration{3 * time.Second, time.Minute} { // a canary tries its copies again
+					time.Sleep(pause)
+					r.wantReady([]string{"m0", "m1"}[:len(x.canaries)]...)
+					for i := len(x.canaries); i < x.members; i++ {
+						wantHits(t, x.old.byMail.Find(within(t, time.Second), r.Node(i), "m"), want)
+					}
+				}
+				r.deploy(x.old, x.canaries...)
+				r.wantReady()
+				wantHits(t, x.old.byMail.Find(t.Context(), r.Node(0), "m"), want)
+			})
+		})
+	}
+}
+
+// The old owner changes no entry, and is gone before it could try the state with the new program.
+func TestIndexIsRightAfterMembersAreReplaced(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := startUsers(t, 1, indexedUsers("mail"))
+		r.next = usersHiding()
+		r.Add(2)
+		key := r.keyOf("m0")
+		setUser(t, r, key, user{Mail: "n"}, nil)
+		setUser(t, r, key, user{Mail: "n", Age: hiddenAge}, nil)
+		r.Remove(0)
+		wantHits(t, r.next.byMail.Find(within(t, time.Minute), r, "n"), "")
+	})
+}
+
+// With five members, that includes the states which it reads from the others.
+func TestRestartTriesEachStateAtMostOnce(t *testing.T) {
+	for _, members := range []int{3, 5} {
+		t.Run(fmt.Sprint(members), func(t *testing.T) {
+			if members > 3 {
+				testenv.SkipUnlessNightly(t)
+			}
+			testenv.VirtualTime(t, func(t *testing.T) {
+				const keys = 10
+				var tries [keys]atomic.Int32
+				r := startDurableUsers(t, members, indexedUsers("mail"))
+				for i := range keys {
+					setUser(t, r, fmt.Sprint(i), user{Mail: strings.Repeat("x", i+1)}, nil)
+				}
+				r.deploy(usersBy(func(mail string) string {
+					if strings.HasPrefix(mail, "x") {
+						tries[len(mail)-1].Add(1)
+					}
+					return mail
+				}), 0)
+				time.Sleep(time.Minute)
+				for i := range tries {
+					if got := tries[i].Load(); got != 1 {
+						t.Errorf("key %d: got %d trials, want 1", i, got)
+					}
+				}
+			})
+		})
+	}
+}
+
+// The writes are faster than their trial.
+func TestRestartEndsAfterOnePassUnderWrites(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		const keys = 30
+		byAge := func(onTrial func()) userProgram {
+			p := indexedUsers()
+			actor.Index(p.typ, "age", func(u *user) []int {
+				if u.Mail == "stored" {
+					onTrial()
+				}
+				return []int{u.Age}
+			})
+			return p
+		}
+		r := startDurableUsers(t, 3, byAge(func() {}))
+		for i := range keys {
+			setUser(t, r, fmt.Sprint(i), user{Mail: "stored"}, nil)
+		}
+		var tries atomic.Int32
+		r.next = byAge(func() {
+			if m, _ := coordinator.Of(r.Node(1)).Placement().Member("m0"); m.Phase != membership.Serving {
+				tries.Add(1)
+				syncx.Sleep(t.Context(), 200*time.Millisecond)
+			}
+		})
+		r.Stop(0)
+		r.Restart(0)
+		writing, stop := context.WithCancel(t.Context())
+		defer stop()
+		go func() {
+			for i := 1; syncx.Sleep(writing, 50*time.Millisecond); i++ {
+				_, _ = users.set.Ask(writing, r.Node(1), fmt.Sprint(i%keys), user{Mail: "stored", Age: i}) // the end cancels one
+			}
+		}()
+		if err := r.Node(0).WaitReady(within(t, time.Minute)); err != nil || tries.Load() > keys+keys/4 {
+			t.Errorf("got %v after %d trials, want a ready member after about %d", err, tries.Load(), keys)
+		}
+	})
+}
+
+// Only the bad keys stay in the first schema version.
+func TestBadKeysKeepNoLaterSchemaVersionOut(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		version := func(n int) userProgram {
+			return usersWith(actor.Options[user]{SchemaVersion: n, Migrate: func(_ *actor.PreviousState, u *user) error {
+				if u.Age < 2 {
+					return errors.New("too young")
+				}
+				return nil
+			}})
+		}
+		r := startDurableUsers(t, 1, indexedUsers())
+		for age := range 30 {
+			setUser(t, r, fmt.Sprint(age), user{Mail: "m", Age: age}, nil)
+		}
+		r.deploy(version(1), 0)
+		time.Sleep(time.Minute) // the idle keys are converted
+		r.deploy(version(2), 0)
+		setUser(t, r, "29", user{Age: 30}, nil)
+	})
+}
+
+// fillableDisk is a disk of 100 GiB that a test can fill.
+type fillableDisk struct{ isFull atomic.Bool }
+
+func (*fillableDisk) Write(_ string, write func() error) error { return write() }
+
+func (d *fillableDisk) Space() (free, capacity uint64) {
+	if d.isFull.Load() {
+		return 512 << 20, 100 << 30
+	}
+	return 50 << 30, 100 << 30
+}
+
+func TestRebuildEndsWithOneFullDisk(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var disks [3]fillableDisk
+		r := &userRollout{t: t, next: indexedUsers("mail")}
+		r.Cluster = chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: func(i int, c *chainmail.Config) {
+			c.Types = []actor.Registered{r.next.typ}
+			machine.Of(c).Disk = &disks[i]
+		}})
+		setUser(t, r, "zoe", user{Mail: "TAKEN"}, nil)
+		key := r.keyOf("m0")
+		r.deploy(usersBy(strings.ToLower), 0, 1)
+		disks[0].isFull.Store(true)
+		time.Sleep(time.Second)
+		setUser(t, r, key, user{Mail: "NEW"}, nil) // the full member gets no copy
+		r.Stop(2)
+		r.Restart(2)
+		wantHits(t, r.next.byMail.Range(within(t, time.Minute), r.Node(1), "a", "z"), key+"=new zoe=taken")
+		if got := r.status(); got.Unindexed > 0 || got.Problem != "the disk of member m0 is full" {
+			t.Errorf("got %+v, want a ready index that names the full disk", got)
+		}
+	})
+}
