@@ -219,7 +219,15 @@ func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps
 // wallTime returns the Unix time in nanoseconds. It may lag behind the clock, but is never ahead of it.
 func (e *env) wallTime() uint64 { return uint64(max(e.now+e.wallOffset, 0)) }
 
-const ms = protocol.Time(time.Millisecond)
+func (e *env) wallSeconds() uint64 { return e.wallTime() / uint64(second) }
+
+// maxSkewSeconds is admin.MaxClockOffset, beyond which a clock counts as wrong.
+const maxSkewSeconds = 10
+
+// isSkewed reports whether two times in Unix seconds are far apart. A time of 0 is unknown, and fits any.
+func isSkewed(a, b uint64) bool { return min(a, b) != 0 && max(a, b)-min(a, b) > maxSkewSeconds }
+
+const ms, second = protocol.Time(time.Millisecond), protocol.Time(time.Second)
 
 func higher(a, b protocol.Epoch) protocol.Epoch {
 	if a.Less(b) {

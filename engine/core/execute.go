@@ -154,7 +154,7 @@ func (o *owner) execute(a *activation, h *queuedMessage) {
 	e := &protocol.Execute{
 		Activation: a.id, Seq: a.execSeq, First: !a.loaded, IsReadOnly: a.isReadOnly(), Request: *h.Request,
 		State: a.pages, Stamp: a.stamp, Next: a.next(),
-		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
+		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Wall: o.env.wallTime(), Deadline: h.until,
 		Version: o.cluster.placement.Version, Delivery: &o.cluster.placement.Delivery, Cluster: o.cluster.placement.Cluster,
 		Size: a.size, MaxStateBytes: o.env.cfg.Limits.State, MaxNameBytes: o.env.cfg.Limits.Name,
 		Refusal: h.refusal, FullReplica: o.cluster.neededFullReplica(a.slot, o.env.cfg.Self),
@@ -205,6 +205,9 @@ func (o *owner) executed(in *protocol.Executed) {
 		// The runner prepares for the retry, for example by saving a pre-image. A new activation would
 		// begin that again, and the call might never run.
 		a.fetched = o.env.now
+	}
+	if !a.batch.writes { // a later write must not replace the time of an earlier one
+		a.batch.wallOffset = protocol.Time(e.Wall) - e.Now
 	}
 	r := resultOf(in)
 	waits := in.Waits

@@ -114,7 +114,7 @@ func (x *expiry) tryDelete(k protocol.Key) bool {
 func (x *expiry) send(d *deletion, b protocol.Body) {
 	p := x.cluster.place(d.slot)
 	for _, id := range union(p.base, p.joint) {
-		x.cluster.send(id, b)
+		x.cluster.sendAt(x.env.wallSeconds(), id, b)
 	}
 }
 

@@ -59,14 +59,14 @@ func (pr *proposer) inquireCommit(a *activation, to string) {
 		b.IsRepeat = pr.isRepeat(a)
 	}
 	b.Prev = b.Stamp
-	pr.cluster.send(to, b)
+	pr.cluster.sendAt(pr.wallOf(a), to, b)
 }
 
 // resendCommit sends the pages that a replica lacks according to its answer to an inquiry.
 func (pr *proposer) resendCommit(a *activation, to string, b *protocol.Accepted) {
 	pr.closeInquiry(a, b.Op)
 	if a.round != nil && !a.hasSentWhole(to) {
-		pr.sendCommit(a, to)
+		pr.cluster.send(to, pr.commitOf(a)) // without a time, which the inquiry has checked; the link may be slow
 	} else {
 		pr.sendWhole(a, to, b.Debt)
 	}

@@ -53,7 +53,7 @@ type Tick struct {
 	// Core then does nothing for sums, fills, handovers, repairs or the collection of tombstones. The
 	// caller limits that work by how many ticks have Busy false. Some must.
 	Busy bool
-	// Wall is the Unix time in nanoseconds. It is used only to find the keys that are due, see DuePage.
+	// Wall is the Unix time in nanoseconds. It tells which keys are due (see DuePage), and which owners are skewed.
 	Wall uint64
 }
 

@@ -309,6 +309,11 @@ func (o *owner) retryOperation(op uint64) {
 			o.repair(a)
 			return
 		}
+		if isSkewed(o.proposer.wallOf(a), o.env.wallSeconds()) {
+			// The cluster time has jumped since the handlers ran, so no replica will agree. Their callers retry.
+			o.end(a, "fenced")
+			return
+		}
 		lastRoundTimedOut := a.ending != "" && o.env.now-a.round.began > lastRoundWait
 		if lastRoundTimedOut && !a.awaited(o.env.now) {
 			// The replicas may be gone permanently, and no caller waits for the outcome.

@@ -232,12 +232,15 @@ func (c *cluster) wantNewer(version uint64) {
 
 // send sends a message to a member. A message to this member itself is handled within the current
 // Step, unless it has to wait until earlier writes are durable.
-func (c *cluster) send(to string, b protocol.Body) {
-	c.emit(Send{Msg: c.message(to, b), IsEarly: early(b)})
+func (c *cluster) send(to string, b protocol.Body) { c.sendAt(0, to, b) }
+
+// sendAt is like send, and sets Message.Wall.
+func (c *cluster) sendAt(wall uint64, to string, b protocol.Body) {
+	c.emit(Send{Msg: c.message(wall, to, b), IsEarly: early(b)})
 }
 
-func (c *cluster) message(to string, b protocol.Body) protocol.Message {
-	m := protocol.Message{From: c.env.cfg.Self, To: to, FromInc: c.env.cfg.Incarnation, Shard: uint8(c.env.shard), Body: b}
+func (c *cluster) message(wall uint64, to string, b protocol.Body) protocol.Message {
+	m := protocol.Message{From: c.env.cfg.Self, To: to, FromInc: c.env.cfg.Incarnation, Shard: uint8(c.env.shard), Wall: wall, Body: b}
 	if c.placement != nil {
 		m.Version = c.placement.Version
 		m.Cluster = uint8(c.placement.Cluster)

@@ -139,7 +139,7 @@ func (r *replica) mayHaveLaterWrite(s *slot, stamp protocol.Stamp) bool {
 // answerProbe sends the answer to a Probe. That is only about one copy, so it need not wait for the
 // writes of others.
 func (r *replica) answerProbe(m *protocol.Message, s *slot, b *protocol.Probe, code protocol.Code) {
-	ans := r.cluster.message(m.From, &protocol.Confirmed{Op: b.Op, Key: b.Key, Code: code})
+	ans := r.cluster.message(0, m.From, &protocol.Confirmed{Op: b.Op, Key: b.Key, Code: code})
 	r.cluster.emit(Send{Msg: ans, IsEarly: !r.copies.cache.isDirty(s)})
 }
 

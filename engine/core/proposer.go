@@ -1,10 +1,12 @@
 package core
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/upgrade"
 )
 
 // proposer is the Paxos proposer role. It sends the requests of activations to other members
@@ -180,7 +182,7 @@ func (pr *proposer) sendToUnacked(a *activation, b protocol.Body) {
 	p := pr.cluster.place(a.slot)
 	for _, id := range union(p.base, p.joint) {
 		if pr.mustAsk(a, id) {
-			pr.cluster.send(id, b)
+			pr.cluster.sendAt(pr.wallOf(a), id, b)
 		}
 	}
 }
@@ -250,9 +252,9 @@ func (pr *proposer) backOff(a *activation, d protocol.Time) {
 }
 
 // sendRound sends the round to the members of both replica sets that have not acknowledged it. It
-// sends to this member at once, and to the others at the end of the Step (see sendRounds).
+// sends to this member first, unless it defers that, and to the others at the end of the Step (see sendRounds).
 func (pr *proposer) sendRound(a *activation) {
-	if pr.cluster.place(a.slot).counts && !a.hasAcked(pr.env.cfg.Self) {
+	if pr.cluster.place(a.slot).counts && !a.hasAcked(pr.env.cfg.Self) && !pr.defersOwnCopy(a) {
 		pr.sendRoundTo(a, pr.env.cfg.Self)
 	}
 	pr.unsent = append(pr.unsent, a.op)
@@ -280,18 +282,35 @@ func (pr *proposer) sendRounds() {
 func (pr *proposer) sendRoundTo(a *activation, id string) {
 	switch {
 	case !a.round.commit:
-		pr.cluster.send(id, &protocol.Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, IsRepeat: pr.needsPull(a)})
+		pr.cluster.sendAt(pr.wallOf(a), id, &protocol.Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch, IsRepeat: pr.needsPull(a)})
 	case pr.env.now > a.round.began:
 		// The pages may be on their way, even if new replica sets have given the round another number.
 		pr.inquireCommit(a, id)
 	default:
-		pr.sendCommit(a, id)
+		pr.cluster.sendAt(pr.wallOf(a), id, pr.commitOf(a))
 	}
 }
 
-// sendCommit sends the pages of the round in flight to a replica. A resend does not count as a repeat,
+// wallOf returns the present time on the clock that the handlers of an activation's round have seen. So a
+// slow handler or a resend is not skewed, but a write from before a correction of the time is.
+func (pr *proposer) wallOf(a *activation) uint64 {
+	offset := cmp.Or(a.sent.batch.wallOffset, pr.env.wallOffset)
+	return uint64(max(pr.env.now+offset, 0) / second)
+}
+
+// defersOwnCopy reports whether this member must not store the commit in flight yet, because no other
+// replica has agreed to its time. The next activation would adopt a write that only this copy has.
+func (pr *proposer) defersOwnCopy(a *activation) bool {
+	if a.round == nil || !a.round.commit || a.round.agreed || pr.cluster.placement.Cluster < upgrade.CommitTimes {
+		return false
+	}
+	p := pr.cluster.place(a.slot)
+	return p.counts && !pr.cluster.quorum(p, W, func(id string) bool { return id == pr.env.cfg.Self })
+}
+
+// commitOf returns the request with the pages of the round in flight. A resend does not count as a repeat,
 // which would make a learner pull the key although the quorum may not need it.
-func (pr *proposer) sendCommit(a *activation, to string) {
+func (pr *proposer) commitOf(a *activation) *protocol.Accept {
 	r := a.round
 	if r.accept == nil || r.accept.Op != a.op {
 		r.accept = &protocol.Accept{
@@ -299,7 +318,7 @@ func (pr *proposer) sendCommit(a *activation, to string) {
 			Full: r.full, Pages: r.pages, Removed: r.removed, IsRepeat: pr.startsWithLearner(a),
 		}
 	}
-	pr.cluster.send(to, r.accept)
+	return r.accept
 }
 
 // deltaRejected handles the answer of a replica that could not apply a delta, because it lacks the
@@ -329,11 +348,17 @@ func (pr *proposer) sendWhole(a *activation, to string, debt protocol.Debt) {
 		return // it rejects the next delta too, or else an offer repairs it
 	}
 	// The answer counts as an acknowledgement of a.op, so the local copy must be exactly the state
-	// that this operation commits.
-	isBeingCommitted := a.round != nil && a.round.commit && s.stamp == a.round.stamp
-	isLastCommit := a.round == nil && s.stamp == a.committed
+	// that this operation commits. If it still lacks the round, the delta follows, and only that answer counts.
+	isCommitting := a.round != nil && a.round.commit
+	isBeingCommitted := isCommitting && s.stamp == a.round.stamp
+	isLastCommit := (a.round == nil || isCommitting) && s.stamp == a.committed
 	if isBeingCommitted || isLastCommit {
-		pr.cluster.send(to, &protocol.Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: pr.copies.give(s)})
+		whole := &protocol.Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: pr.copies.give(s)}
+		if isCommitting && isLastCommit {
+			whole.Op = 0
+			defer pr.cluster.sendAt(pr.wallOf(a), to, pr.commitOf(a))
+		}
+		pr.cluster.send(to, whole)
 		if a.wholes == nil {
 			a.wholes = map[string]uint64{}
 		}

@@ -140,7 +140,7 @@ func TestWholeStateIsSentOnlyIfItIsThatOfTheRound(t *testing.T) {
 		{"commit in flight that the owner has not stored", func(s *solo) {
 			s.fillDisk("a")
 			s.write()
-		}, 0},
+		}, 2},
 		{"last commit, which the owner has not stored", func(s *solo) {
 			s.fillDisk("a")
 			s.write()
@@ -170,6 +170,9 @@ func TestWholeStateIsSentOnlyIfItIsThatOfTheRound(t *testing.T) {
 		sent := take[*protocol.Accept](s)
 		for _, b := range sent {
 			got = b.Stamp.Seq
+			if got != c.wantSeq && b.Op != 0 {
+				t.Errorf("%s: the answer to the state with number %d would count for the round", c.name, got)
+			}
 		}
 		if got != c.wantSeq || c.wantSeq == 0 && len(sent) > 0 {
 			t.Errorf("%s: got %d states, the last with number %d, want number %d", c.name, len(sent), got, c.wantSeq)

@@ -17,9 +17,12 @@ type replica struct {
 }
 
 // admit returns CodeOK if this member may serve request m as a replica of the slot's key.
-// Otherwise it returns CodeStale (the sender's placement is too old), CodeMoved (this member is
-// not a replica) or CodeReceiving (it is not ready to serve the key yet).
+// Otherwise it returns CodeSkewed (the two differ on the time), CodeStale (the sender's placement is too
+// old), CodeMoved (this member is not a replica) or CodeReceiving (it is not ready to serve the key yet).
 func (r *replica) admit(m *protocol.Message, s *slot) protocol.Code {
+	if isSkewed(m.Wall, r.env.wallSeconds()) {
+		return protocol.CodeSkewed // one of the two may have been suspended, which its own clocks cannot show
+	}
 	p := r.cluster.place(s)
 	if m.Version < p.fence {
 		// The sender counts quorums of outdated replica sets. A receiver may have pulled this copy

@@ -19,6 +19,7 @@ type batch struct {
 	removed int // bytes of the names of removed pages
 
 	lingersUntil protocol.Time // it waits for a second write until then; see Executed.Lingers
+	wallOffset   protocol.Time // like env.wallOffset, for the time that its handlers have seen; 0: none has run
 }
 
 type pendingAnswer struct {
@@ -111,6 +112,7 @@ type round struct {
 	batch  batch
 	commit bool
 	slow   bool // it was resent after a timeout, so the callers' deadlines now have timers
+	agreed bool // another replica has agreed to its time; see proposer.defersOwnCopy
 	began  protocol.Time
 	stamp  protocol.Stamp // stamp of the state after the round
 	// For a commit, pages and removed are the delta to the previous state. If full is set, pages
@@ -186,6 +188,10 @@ func (r *round) listChanges(state protocol.Pages) {
 // round.
 func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 	a := o.activationByOp(b.Op)
+	if a != nil && b.Code != protocol.CodeSkewed && o.proposer.defersOwnCopy(a) {
+		a.round.agreed = true
+		o.cluster.send(o.env.cfg.Self, o.proposer.commitOf(a))
+	}
 	switch {
 	case b.Code != protocol.CodeNeedFull:
 		o.cluster.noteAnswered(from, b.Op)

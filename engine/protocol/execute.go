@@ -63,6 +63,7 @@ type Execute struct {
 	Next     Stamp         // stamp that the state gets if this message changes it
 	Since    Time          // no request in State's dedup table was executed after this time
 	Now      Time          // when the Execute was emitted
+	Wall     uint64        // the Unix time in nanoseconds that the handler sees; the runner may correct it
 	Deadline Time
 	Version  uint64    // of the placement
 	Delivery *Delivery // of the placement

@@ -14,6 +14,7 @@ type Message struct {
 	Shard    uint8  // shard of both the sending and the receiving Core
 	Cluster  uint8  // sender's cluster version, which determines the encoded fields; 0 means 1
 	Sent     Time   // send time on the sender's clock, monotonic across restarts; set outside the Core
+	Wall     uint64 // the cluster time, in Unix seconds, that the recipient must share; 0: any
 	Body     Body
 	// ArrivedAt is when its recipient received it, if it may have waited since. 0 means now. It is
 	// not encoded.

@@ -192,11 +192,12 @@ const (
 	CodeCollected           // replica: it garbage-collected the key and may have promised a higher epoch
 	CodeStored              // replica: it has stored the commit, but does not count, because the key is not filled yet
 	CodeHandedOver          // like CodeMoved, and it has no copy or activation of any key that has moved
+	CodeSkewed              // replica: its cluster time is far from Message.Wall
 )
 
 func (c Code) String() string {
 	return [...]string{"ok", "unavailable", "unknown-outcome", "overloaded", "rejected", "redirect", "app", "stale",
-		"refused", "need-full", "receiving", "moved", "closing", "collected", "stored", "handed-over"}[c]
+		"refused", "need-full", "receiving", "moved", "closing", "collected", "stored", "handed-over", "clock-skew"}[c]
 }
 
 // Result is the answer to a call.

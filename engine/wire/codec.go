@@ -60,6 +60,7 @@ func Append(dst []byte, ms []protocol.Message, now protocol.Time) []byte {
 	c.size(len(ms), minMessageBytes)
 	for i := range ms {
 		c.b = append(c.b, uint8(ms[i].Body.Kind()), ms[i].Shard)
+		c.since(upgrade.CommitTimes, &ms[i].Wall)
 		c.body(ms[i].Body)
 	}
 	return c.b
@@ -111,6 +112,7 @@ func parse(dst []protocol.Message, src []byte, now protocol.Time, only protocol.
 		head.Body = bodies[k]()
 		// Bulk messages have many small values, which share blocks of memory to save allocations.
 		c.cut = LaneOf(protocol.Kind(k)) == Bulk
+		c.since(upgrade.CommitTimes, &head.Wall)
 		c.body(head.Body)
 		head.Shard = shard
 		out = append(out, head)
@@ -220,7 +222,7 @@ func (c *coder) body(b protocol.Body) {
 	case *protocol.Accepted:
 		c.accepted(b)
 		if b.Code == protocol.CodeNeedFull {
-			c.debt(&b.Debt)
+			c.since(upgrade.RateDebts, (*uint64)(&b.Debt))
 		}
 	case *protocol.Confirm:
 		c.u64(&b.Op)
@@ -308,9 +310,10 @@ func (c *coder) accepted(b *protocol.Accepted) {
 	c.epoch(&b.Promised)
 }
 
-func (c *coder) debt(v *protocol.Debt) {
-	if c.cluster >= upgrade.RateDebts {
-		c.uv((*uint64)(v))
+// since codes a number that messages contain from the given cluster version on.
+func (c *coder) since(version int, v *uint64) {
+	if c.cluster >= version {
+		c.uv(v)
 	}
 }
 
@@ -329,7 +332,7 @@ func (c *coder) bulk(b protocol.Body) {
 		c.u64(&b.Seq)
 		c.entries(&b.Entries)
 		c.keys(&b.Rest)
-		c.debt(&b.Debt)
+		c.since(upgrade.RateDebts, (*uint64)(&b.Debt))
 	case *protocol.Compare:
 		c.u64(&b.Seq)
 		c.num(&b.Replicas, maxCount)
@@ -359,7 +362,7 @@ func (c *coder) bulk(b protocol.Body) {
 			// Encoding must not write to the message, because other goroutines may be reading it.
 			b.Delay = protocol.Time(delay)
 		}
-		c.debt(&b.Debt)
+		c.since(upgrade.RateDebts, (*uint64)(&b.Debt))
 	default:
 		c.pull(b)
 	}

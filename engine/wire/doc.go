@@ -5,9 +5,9 @@
 // A frame holds 1 to 256 messages that share one header. The header has the sender's cluster
 // version (1 byte), From and To (words), and FromInc, Version and the send time (8 bytes each). It
 // is followed by the number of messages (uv) and, for each message, its kind (1 byte), its shard
-// (1 byte) and its body. [Together] lists the kinds that may share a frame. A message of any other
-// kind has a frame of its own. A receiver skips a frame with an unknown kind. On the third such
-// frame it closes the connection, but only once per member.
+// (1 byte), Wall (uv, from cluster version 5 on) and its body. [Together] lists the kinds that may
+// share a frame. A message of any other kind has a frame of its own. A receiver skips a frame with an
+// unknown kind. On the third such frame it closes the connection, but only once per member.
 //
 // Integers of fixed width are big-endian. The abbreviation uv stands for an unsigned varint as in
 // encoding/binary. A string or byte string is its length (uv) and its bytes. A bool is one byte, 0

@@ -132,6 +132,7 @@ func TestEveryKindIsSampled(t *testing.T) {
 func TestRoundTrip(t *testing.T) {
 	for _, m := range samples() {
 		m.Sent, m.Cluster = 1_000_000, uint8(upgrade.Supported().Newest)
+		m.Wall = 1_800_000_000
 		b := encode(&m, 1_000_000)
 		got, err := decode(b, 1_000_000)
 		if err != nil || !reflect.DeepEqual(got, m) {

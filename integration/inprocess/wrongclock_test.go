@@ -345,3 +345,40 @@ func TestClockStaysBehind(t *testing.T) {
 		c.wantYielding(2, true)
 	})
 }
+
+// A hypervisor may stop both clocks of a machine. To that machine, its links are silent for a moment, and then all
+// other clocks have jumped. Its keys are still active, and calls arrive before it has compared its clock.
+func TestResumedMemberWritesByTheTimeOfItsQuorum(t *testing.T) {
+	for _, jump := range []time.Duration{twoDays, -twoDays} {
+		t.Run(fmt.Sprint(jump), func(t *testing.T) {
+			withClocks(t, chainmailtest.Options{}, []time.Duration{-jump, -jump, -jump}, func(c *clockedCluster) {
+				ctx, n := c.t.Context(), c.Node(0)
+				var keys []string
+				for i := 0; len(keys) < 6; i++ {
+					if key := fmt.Sprint("k", i); c.Owner("alarm", key) == 0 {
+						keys = append(keys, key)
+						must(movableAlarms.set.Ask(ctx, n, key, time.Hour))
+						must(movableAlarms.look.Ask(ctx, n, key, actor.None{}))
+					}
+				}
+				c.Pause(0)
+				time.Sleep(3 * time.Second)
+				c.clocks[1].set(0)
+				c.clocks[2].set(0)
+				time.Sleep(50 * time.Millisecond)
+				c.Resume(0)
+				var wg sync.WaitGroup
+				for i, key := range keys {
+					wg.Go(func() {
+						time.Sleep(time.Duration(i) * 500 * time.Microsecond)
+						r, err := movableAlarms.set.Ask(ctx, n, key, time.Hour)
+						if err != nil || time.Since(r.Now).Abs() > 5*time.Second {
+							c.t.Errorf("alarm %s: got %+v, %v, want the time %s", key, r, err, time.Now())
+						}
+					})
+				}
+				wg.Wait()
+			})
+		})
+	}
+}

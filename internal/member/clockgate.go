@@ -33,11 +33,13 @@ func (c *Clock) Gate(r engine.Runner) engine.Runner {
 
 func (g *clockGate) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol.Executed {
 	if g.clock.isCompared() {
+		e.Wall = g.clock.Wall() // the core learns of a jump only with its next tick
 		return g.runner.Run(e, done)
 	}
 	id := e.Activation
 	g.hold(id)
 	g.clock.afterComparison(func() {
+		e.Wall = g.clock.Wall()
 		x := g.runner.Run(e, done)
 		if ended := g.release(id); ended != nil {
 			g.runner.Ended(ended)

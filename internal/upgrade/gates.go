@@ -96,6 +96,9 @@ const PartialBuckets = 5
 // and offers announce their sizes. An older member could not decode them.
 const RateDebts = 5
 
+// CommitTimes is the cluster version from which messages carry a time. An older member could not decode them.
+const CommitTimes = 5
+
 // BackupSchedule is the cluster version from which the placement records that backups are scheduled. An older
 // member would not apply that command.
 const BackupSchedule = 5
