@@ -140,7 +140,6 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Member: n.self, Peers: n.self, Clock: n.self.Clock,
 		Retention: n.cfg.IdempotencyRetention, Incoming: n.cfg.Incoming, Dependencies: n.cfg.Dependencies,
 		Outcomes: &n.budget.Outcomes, Messages: &n.budget.Messages, Logger: logging.New(n.cfg.Logger)})
-	n.caller.Receiver = n.host
 	if err := n.openEngine(start); err != nil {
 		return err
 	}

@@ -15,9 +15,9 @@ import (
 // member failures and membership changes. It may skip the states in between. To get every change,
 // use a change feed of package topic.
 //
-// The watchers of a key on one member or client share one poll, which transfers only the pages that have
-// changed. Each of them decodes the whole state. While the key is unavailable, Watch waits. It ends with an
-// error when ctx ends.
+// The watchers of a key on one member or client share one poll if their metadata is equal. It transfers only
+// the pages that have changed. Each of them decodes the whole state. While the key is unavailable, Watch
+// waits. It ends with an error when ctx ends.
 func (t *Type[S]) Watch(ctx context.Context, a Asker, key string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[*S], error] {
 	return calls.Decode(calls.Watch(ctx, calls.Of(a), t.d.Name, key), t.reader(a), opts)
 }

@@ -47,7 +47,7 @@ type chat struct {
 	t            *testing.T
 	owner, other int
 	reads        atomic.Int64 // how often the owner has run a poll
-	banned       atomic.Value // the user whom all members refuse
+	banned       atomic.Value // the user whom the owner refuses
 }
 
 var errBanned = errors.New("banned")
@@ -65,8 +65,14 @@ func newChatAt(t *testing.T, typ, key string, configure func(*chainmail.Config))
 		Types: []actor.Registered{rooms, boards, news},
 		Config: func(i int, cfg *chainmail.Config) {
 			cfg.Incoming = []rpc.Interceptor{func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
-				if (m.Method == "watch" || m.Method == "read") && int64(i) == owner.Load() {
+				if int64(i) != owner.Load() { // like a web server, which runs no handlers and so has no checks
+					return next(ctx)
+				}
+				if m.Method == "watch" || m.Method == "read" {
 					c.reads.Add(1)
+					if actor.Current(ctx) == nil {
+						t.Errorf("the interceptor of %+v has no turn", m)
+					}
 				}
 				if actor.Metadata(ctx)["user"] == c.banned.Load() {
 					return errBanned
@@ -168,10 +174,11 @@ func TestWatchersShareOnePollForTheChanges(t *testing.T) {
 			testenv.VirtualTime(t, func(t *testing.T) {
 				c := newChat(t, nil)
 				c.post(20, 50_000, 0)
-				a, user := actor.Asker(c.Node(c.other)), numbered
+				a := actor.Asker(c.Node(c.other))
 				if through == "client" {
-					a, user = c.Client(), nil
+					a = c.Client()
 				}
+				user := func(i int) string { return numbered(i % 4) }
 				before, _ := c.Traffic(c.owner)
 				watchers := c.watch(a, 1000, user)
 				if after, _ := c.Traffic(c.owner); after-before > 1_200_000 {
@@ -179,9 +186,9 @@ func TestWatchersShareOnePollForTheChanges(t *testing.T) {
 				}
 				for _, step := range []struct{ remove, lines int }{{0, 21}, {3, 19}} {
 					c.reads.Store(0)
-					// The owner runs the poll that has waited, and the next one.
-					if bytes := c.post(1, 200, step.remove); bytes >= 2000 || c.reads.Load() != 2 {
-						t.Errorf("got %d bytes and %d reads for a line of 200 bytes, want under 2000 and 2", bytes, c.reads.Load())
+					// For each user, the owner runs the poll that has waited, and the next one.
+					if bytes := c.post(1, 200, step.remove); bytes >= 4000 || c.reads.Load() != 8 {
+						t.Errorf("got %d bytes and %d reads for a line of 200 bytes, want under 4000 and 8", bytes, c.reads.Load())
 					}
 					watchers.want(t, 1000, step.lines)
 				}
@@ -223,17 +230,16 @@ func TestInterceptorsApplyToEachWatcher(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := newChat(t, nil)
 		for _, a := range []actor.Asker{c.Node(c.other), c.Client()} {
-			// One of the watchers makes the poll, so each is banned in turn.
 			c.banned.Store("nobody")
 			c.post(1, 1, 100)
 			c.post(1, 1, 0)
-			watchers := c.watch(a, 3, numbered)
+			watchers := c.watch(a, 6, func(i int) string { return numbered(i / 2) }) // two share each poll
 			for i := range 3 {
 				c.banned.Store(numbered(i))
 				c.post(1, 1, 0)
-				watchers.want(t, 2-i, 2+i)
-				if got := watchers.refused.Load(); got != int64(i+1) {
-					t.Errorf("%T: %d watchers were refused, want %d", a, got, i+1)
+				watchers.want(t, 2*(2-i), 2+i)
+				if got := watchers.refused.Load(); got != int64(2*(i+1)) {
+					t.Errorf("%T: %d watchers were refused, want %d", a, got, 2*(i+1))
 				}
 			}
 			c.watch(a, 1, nil).want(t, 1, 4)

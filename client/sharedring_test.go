@@ -83,8 +83,9 @@ func forEachFeed(t *testing.T, test func(c *chat, f feed, add func(bytes int) in
 }
 
 // follow starts n followers on the member other. Each counts the entries, which must come in order.
+// The first has a user of its own.
 func (c *chat) follow(f feed, n int) *audience {
-	return c.start(n, numbered, func(ctx context.Context, seen *atomic.Int64) error {
+	return c.start(n, func(i int) string { return numbered(min(i, 1)) }, func(ctx context.Context, seen *atomic.Int64) error {
 		for offset, err := range f.follow(ctx, c.Node(c.other)) {
 			if err != nil {
 				return err
@@ -102,16 +103,23 @@ func TestFollowersShareOnePoll(t *testing.T) {
 		add(200)
 		followers := c.follow(f, 1000)
 		c.reads.Store(0)
-		if bytes := add(200); bytes >= 2000 || c.reads.Load() != 2 {
-			c.t.Errorf("got %d bytes and %d reads for an entry of 200 bytes, want under 2000 and 2", bytes, c.reads.Load())
+		if bytes := add(200); bytes >= 2000 || c.reads.Load() != 4 {
+			c.t.Errorf("got %d bytes and %d reads for an entry of 200 bytes, want under 2000 and 2 for each user", bytes, c.reads.Load())
 		}
 		followers.want(c.t, 1000, 2)
 
-		c.banned.Store(numbered(500))
+		c.banned.Store(numbered(0))
 		add(200)
 		followers.want(c.t, 999, 3)
 		if got := followers.refused.Load(); got != 1 {
 			c.t.Errorf("%d followers were refused, want 1", got)
+		}
+
+		c.banned.Store(numbered(1))
+		time.Sleep(5 * time.Second) // without a write, the poll is checked when it is renewed
+		synctest.Wait()
+		if got := followers.refused.Load(); got != 1000 {
+			c.t.Errorf("%d followers were refused, want all", got)
 		}
 	})
 }

@@ -94,8 +94,8 @@ type Message struct{ Type, Key, Method string }
 // reminders and actor.Self.Do are not intercepted. For actor.Send, the Outgoing interceptors run in the
 // sending handler, and the Incoming ones at each attempt to run the message.
 //
-// Watchers, followers of logs and readers of topics share polls. If one of them gets its answer from the
-// poll of another, the Incoming interceptors of its own member run.
+// Watchers, followers of logs and readers of topics in one process share a poll if their metadata is equal.
+// The Incoming interceptors of the key's owner then run once for all of them.
 type Interceptor func(ctx context.Context, m Message, next func(context.Context) error) error
 
 // Event is the state of a watched key after a change.

@@ -76,7 +76,7 @@ func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
 // with an error when ctx ends. It ends with rpc.ErrCompacted if the next event is no longer retained, or if a restore
 // or a declared loss has undone the last one before it. Info.Resume then returns where to continue.
 // An offset beyond the end of its partition is rpc.ErrRejected.
-// Read holds about 1 MiB for each partition. The readers on one member or client share one poll for new events.
+// Read holds about 1 MiB for each partition. The readers in one process share a poll if their metadata is equal.
 func (t *Topic[T]) Read(ctx context.Context, a actor.Asker, from Offsets) iter.Seq2[Event[T], error] {
 	return reader[T]{t.d, t.decode, a}.forward(ctx, from)
 }

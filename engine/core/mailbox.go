@@ -207,7 +207,7 @@ func (m *mailboxes) exceedsKeyBytes(a *activation, h *queuedMessage) bool {
 // messages are not counted. Postponed calls count only for calls that may be postponed too.
 // Calls and delivery requests are counted separately, so that each kind has room.
 //
-// DeliverMethod is always admitted. Senders keep notifying a key until it has run their messages, so
+// Watches and DeliverMethod are always admitted. Senders keep notifying a key until it has run their messages, so
 // notifications could otherwise lock it out forever. NotifyMethod is refused if the mailbox is more than
 // half full, with messages of any kind.
 func (a *activation) isMailboxFull(h *queuedMessage, maximum int) bool {
@@ -216,8 +216,8 @@ func (a *activation) isMailboxFull(h *queuedMessage, maximum int) bool {
 	if method.Admission == protocol.AdmitUpToHalf {
 		return n > maximum/2
 	}
-	if n < maximum || method.Admission == protocol.AdmitAlways {
-		return false
+	if n < maximum || method.Admission == protocol.AdmitAlways || method.IsWatch {
+		return false // counting for each of thousands of watches would take quadratic time
 	}
 	for _, x := range a.mailbox {
 		queued := protocol.MethodOf(x.Method)

@@ -38,7 +38,6 @@ type Caller struct {
 	Types      []membership.Type // the actor types of this binary
 	Closed     context.Context   // canceled when calls can no longer be answered
 	Outgoing   []rpc.Interceptor
-	Receiver   Receiver // nil on a client
 	Polls      Polls
 	Measures   *Measures       // nil: nothing is measured
 	Memory     *watchdog.Saver // nil: no call is refused for lack of memory

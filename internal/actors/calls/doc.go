@@ -6,7 +6,7 @@
 // way back. [Caller.retry] is the only loop that sends a call again. Below it, a [Router] finds the
 // owner of the key.
 //
-// A [Follower] reads one key again and again. Those of one process share a long poll.
+// A [Follower] reads one key again and again. Those of one process share a cache, and their long polls.
 //
 // protocol.go specifies the protocol between clients and members.
 package calls

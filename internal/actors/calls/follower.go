@@ -1,21 +1,17 @@
 package calls
 
 import (
-	"cmp"
 	"context"
 
 	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
-// All followers of a key in one process share one long poll. No goroutine makes it. Each follower makes
-// its own call, which passes the outgoing interceptors and Admit. Below these, one of the calls goes to
-// the owner, and the others wait for its answer. So a follower that does not read has no call, and
-// nobody waits for it.
-//
-// A newcomer first reads by itself, without waiting. So the owner has admitted it, and it sees
-// its own writes. For an answer that a follower has not read by itself, its member runs the incoming
-// interceptors. A client has none, so there only calls with equal metadata share a poll.
+// All followers of a key in one process share one cache. Those with equal metadata, which the owner's
+// interceptors cannot tell apart, also share one long poll. No goroutine makes it. Each follower makes its
+// own call, which passes the outgoing interceptors and Admit. Below these, one of the calls goes to the
+// owner, and the others wait for its answer. So a follower that does not read has no call, and nobody
+// waits for it. A newcomer first reads by itself, without waiting, so that it sees its own writes.
 
 // A Cache is what a process keeps of a key for its followers: the latest state, or the recent entries of
 // a log. It is immutable.
@@ -49,7 +45,7 @@ type Cursor interface {
 }
 
 // Follower reads one key again and again, and shares its polls with the other followers in its
-// process. It is not safe for concurrent use, and must be closed.
+// process. Its calls must have the same Sender, key and method. It is not safe for concurrent use, and must be closed.
 type Follower struct {
 	Cursor Cursor
 	Part   string // tells the things apart that one method reads from one key, such as its logs
@@ -67,32 +63,17 @@ func (f *Follower) Next(ctx context.Context, s Sender, c Call) ([]byte, error) {
 	return Poll(ctx, s, c)
 }
 
-// Close releases the follower's part in the shared poll.
-func (f *Follower) Close() {
-	if f.poll != nil {
-		f.poll.leave()
-		f.poll = nil
-	}
-}
-
-// Receiver runs a member's incoming interceptors around f. *host.Host implements it.
-type Receiver interface {
-	Intercept(q *protocol.Request, f func() error) protocol.Result
-}
-
 // follow answers the call of a follower, from the cache, from the poll of another follower, or by a read.
 func (x *Caller) follow(ctx context.Context, e *exchange) error {
 	if err := x.Admit(ctx, &e.Call, e.handler != nil); err != nil {
 		return err
 	}
 	f := e.follower
-	id := pollID{key: e.Key, method: e.Method, part: f.Part}
-	if x.Receiver == nil {
-		id.metadata = e.Metadata
+	if f.poll == nil {
+		f.poll = x.Polls.join(pollID{key: e.Key, method: e.Method, part: f.Part})
 	}
-	x.Polls.join(f, id)
 	for {
-		action, r := f.poll.plan(f)
+		action, r := f.poll.plan(f, e.Metadata)
 		switch action {
 		case fetch:
 			if err := x.fetch(ctx, e, r); err != nil {
@@ -115,15 +96,10 @@ func (x *Caller) follow(ctx context.Context, e *exchange) error {
 		switch at := find(f.Cursor, c); {
 		case mayUse && at == Behind:
 			e.result = protocol.Result{Body: f.Cursor.Unseen(c)}
+			return nil
 		case mayUse && at == AtEnd && r.waits:
-			e.result = protocol.Result{}
-		default:
-			continue
-		}
-		if action == fetch { // the owner has run its interceptors
 			return nil
 		}
-		return x.interceptShared(e)
 	}
 }
 
@@ -157,15 +133,4 @@ func (x *Caller) fetch(ctx context.Context, e *exchange, r *read) (err error) {
 		f.isSynced = r.merged != nil
 	}
 	return err
-}
-
-// interceptShared runs the incoming interceptors for the call e, whose answer another call has read.
-func (x *Caller) interceptShared(e *exchange) error {
-	if x.Receiver == nil {
-		return nil
-	}
-	if r := x.Receiver.Intercept(&e.Request, func() error { return nil }); r.Code != protocol.CodeOK {
-		e.result = r
-	}
-	return ResultError(e.Key, cmp.Or(e.Shown, e.Method), &e.result)
 }

@@ -15,35 +15,36 @@ type Polls struct {
 	byID map[pollID]*sharedPoll
 }
 
-// pollID is equal for the followers that share a poll.
+// pollID is equal for the followers that share a cache.
 type pollID struct {
-	key                    protocol.Key
-	method, part, metadata string
+	key          protocol.Key
+	method, part string
 }
 
 // smallCacheBytes is what a cache keeps if the account is full. It is not counted, because the goroutine of
 // each follower takes more.
 const smallCacheBytes = 4 << 10
 
-// sharedPoll is the poll of one key, with its cache. It exists while it has followers.
+// sharedPoll is the cache of one key, with the reads that renew it. It exists while it has followers.
 type sharedPoll struct {
 	polls     *Polls
 	id        pollID
 	followers int // guarded by polls.mu
 
 	mu       sync.Mutex
-	cache    Cache          // nil until the first answer; it goes back only with the key
-	stamp    protocol.Stamp // of the key, in the newest answer that cache has
-	reserved int            // bytes of the account
-	running  *read          // the read for which followers may wait, or nil
+	cache    Cache            // nil until the first answer; it goes back only with the key
+	stamp    protocol.Stamp   // of the key, in the newest answer that cache has
+	reserved int              // bytes of the account
+	running  map[string]*read // by metadata: the read for which followers may wait
 }
 
 // read is one read of a key. Its follower sets the results, and others see them after done is closed.
 type read struct {
-	base  Cache
-	since protocol.Stamp // sharedPoll.stamp when it began
-	waits bool           // it is a long poll
-	done  chan struct{}  // nil if it is not shared
+	base     Cache
+	since    protocol.Stamp // sharedPoll.stamp when it began
+	waits    bool           // it is a long poll
+	done     chan struct{}  // nil if it is not shared
+	metadata string         // its key in sharedPoll.running
 
 	fetched   Cache // nil after an error
 	stamp     protocol.Stamp
@@ -51,41 +52,29 @@ type read struct {
 	isRefused bool  // it has failed, and a retry would not help
 }
 
-// join makes f a follower of the poll id, unless it is one already.
-func (all *Polls) join(f *Follower, id pollID) {
-	old := f.poll
-	if old != nil && old.polls == all && old.id == id {
-		return
-	}
-	// An interceptor may give each call other metadata. The follower takes its cache along, so that it
-	// still gets only what has changed.
-	var cache Cache
-	var stamp protocol.Stamp
-	if old != nil && f.isSynced {
-		old.mu.Lock()
-		cache = old.cache
-		stamp = old.stamp
-		old.mu.Unlock()
-	}
-	f.Close()
-
+// join adds a follower to the poll id.
+func (all *Polls) join(id pollID) *sharedPoll {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	p := all.byID[id]
-	f.isSynced = p == nil && cache != nil
 	if p == nil {
-		p = &sharedPoll{polls: all, id: id, stamp: stamp}
-		p.keep(cache)
+		p = &sharedPoll{polls: all, id: id, running: map[string]*read{}}
 		if all.byID == nil {
 			all.byID = map[pollID]*sharedPoll{}
 		}
 		all.byID[id] = p
 	}
 	p.followers++
-	f.poll = p
+	return p
 }
 
-func (p *sharedPoll) leave() {
+// Close releases the follower's part in the shared poll.
+func (f *Follower) Close() {
+	p := f.poll
+	if p == nil {
+		return
+	}
+	f.poll = nil
 	p.polls.mu.Lock()
 	defer p.polls.mu.Unlock()
 	p.followers--
@@ -122,12 +111,17 @@ const (
 	fetch               // make the read
 )
 
-// plan returns what f must do next, and the read that this concerns.
-func (p *sharedPoll) plan(f *Follower) (action, *read) {
+// plan returns what f must do next for a call with the given metadata, and the read that this concerns.
+func (p *sharedPoll) plan(f *Follower, metadata string) (action, *read) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.cache == nil {
+		// Each newcomer would read the whole state. So all wait for the first, and then read only what they lack.
+		metadata = ""
+	}
+	running := p.running[metadata]
 	at := find(f.Cursor, p.cache)
-	r := &read{since: p.stamp}
+	r := &read{since: p.stamp, metadata: metadata}
 	if at != Outside {
 		r.base = p.cache
 	}
@@ -135,18 +129,17 @@ func (p *sharedPoll) plan(f *Follower) (action, *read) {
 	case p.cache != nil && (at == Outside || !f.isSynced):
 		// Nobody waits for this read, so a follower that catches up delays no other.
 		return fetch, r
-	case p.running == nil:
+	case running == nil:
 		// Without a poll, the cache may be of any age. So a follower that is behind renews it first.
 		r.waits = at == AtEnd
 		r.done = make(chan struct{})
-		p.running = r
+		p.running[metadata] = r
 		return fetch, r
-	case at == Behind && p.running.waits:
+	case at == Behind && running.waits:
 		r.merged = p.cache
 		return take, r
 	}
-	// This includes newcomers while there is no cache. Each of them would read the whole state.
-	return await, p.running
+	return await, running
 }
 
 // finish adds the answer of r to the cache, and wakes the followers that wait for it.
@@ -156,8 +149,8 @@ func (p *sharedPoll) finish(r *read) {
 	if r.fetched != nil {
 		p.merge(r)
 	}
-	if r == p.running {
-		p.running = nil
+	if r.done != nil {
+		delete(p.running, r.metadata)
 		close(r.done)
 	}
 }

@@ -58,7 +58,7 @@ func (h *Host) runWatch(ctx context.Context, e *protocol.Execute, removals *kind
 }
 
 // Intercept applies the member's incoming interceptors to a request that no actor runs, such as a
-// listing of keys, or a shared poll. f answers the request. The result describes the error, and is the
+// listing of keys. f answers the request. The result describes the error, and is the
 // zero value if there is none.
 func (h *Host) Intercept(q *protocol.Request, f func() error) protocol.Result {
 	e := &protocol.Execute{Request: *q}
