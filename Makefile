@@ -103,7 +103,7 @@ vet: format ## format, and vet the modules that make test runs
 	cd bench && $(GO) vet ./...
 	cd server/tracing && $(GO) vet ./...
 
-lint: format ## vet, staticcheck and other checks on the code of every module that is newer than 0.1.0; Biome on new JavaScript
+lint: format ## vet, staticcheck and other checks on the code of every module that has changed since the last release
 	! grep -rn --include=\*.go --exclude-dir=testenv --exclude-dir=bench --exclude-dir=tickets --exclude-dir=chat "synctest.Test(" . # use testenv.VirtualTime
 	.ci/lint
 
