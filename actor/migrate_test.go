@@ -179,7 +179,7 @@ func (a *accounts) converted(typ actor.Registered, key string, cents int) {
 // During a rolling upgrade, all keys can be used, and each is converted once. Idle keys are converted
 // after that, without many activations.
 func TestMigrateWhileUpgrading(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		const keys = 300
 		a, typ := startAccounts(t, keys), later(nil)

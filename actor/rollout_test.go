@@ -271,6 +271,7 @@ func TestHotfixMustFitTheCanary(t *testing.T) {
 
 // The placement of the largest programs still fits into the requests between members.
 func TestProgramWithManyFields(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	type (
 		address struct{ First, Second, Third, Fourth, Fifth string }
 		parties struct{ Sender, Receiver, Payer, Carrier, Insurer address }

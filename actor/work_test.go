@@ -132,8 +132,8 @@ func TestBodyFollowsItsKey(t *testing.T) {
 // An idle activation ends although its Run is running. The key is then no longer marked as active,
 // so Run starts again only after a message.
 func TestIdleEndsBodies(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
 	var running atomic.Int32
 	typ := actor.NewType("work", actor.Options[steps]{Idle: time.Minute, Run: func(ctx context.Context, self *actor.Self[steps]) error {
 		running.Add(1)
@@ -150,7 +150,7 @@ func TestIdleEndsBodies(t *testing.T) {
 			if on, _ := marked(t, c, "work", "w"); !on || running.Load() != 1 {
 				t.Errorf("round %d: marked %t, %d bodies", i, on, running.Load())
 			}
-			time.Sleep(testenv.ByTier(0, time.Minute, 10*time.Minute))
+			time.Sleep(10 * time.Minute)
 			if on, pages := marked(t, c, "work", "w"); on || running.Load() != 0 || len(pages) == 0 {
 				t.Errorf("round %d, idle: marked %t, %d bodies, pages %q", i, on, running.Load(), pages)
 			}

@@ -108,7 +108,7 @@ func TestFiveJoinAndFiveLeave(t *testing.T) {
 }
 
 func TestLeaveOnSIGTERM(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	for _, store := range []string{"memory", "pebble"} {
 		t.Run(store, func(t *testing.T) {
@@ -283,7 +283,7 @@ func TestPauseAndResume(t *testing.T) {
 }
 
 func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	d := c.join(1)

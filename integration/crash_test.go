@@ -249,7 +249,7 @@ func TestPowerCycleOfOwnTypes(t *testing.T) {
 // requests. If a request does not end within leave_timeout, the member names it and cancels its
 // context.
 func TestDrain(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	const budget = "membership {\n  down_after = \"1500ms\"\n  leave_timeout = \"4s\"\n}\n"
 	t.Run("finishes", func(t *testing.T) {

@@ -353,7 +353,7 @@ func (c *cluster) checkReadFails(joiner *process.Member, key string) (text strin
 // A member is suspended for a long time and comes back with its old placement. It serves nothing
 // stale.
 func TestStoppedOwnerComesBack(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	c.importRows(300)

@@ -66,7 +66,7 @@ func expect(t *testing.T, c *cluster, code int, words string, args ...string) st
 }
 
 func TestCommandLine(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	d := c.join(1)[0]

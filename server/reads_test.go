@@ -64,8 +64,8 @@ func (s *scene) putKeys(n int) {
 
 // The limits are those of the rows move/* in docs/internals/benchmarks.md.
 func TestBulkOperationsReadEachRecordAboutOnce(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
 	// The first use of package signal starts a goroutine, which must be outside of virtual time.
 	_, stop := signal.NotifyContext(t.Context(), os.Interrupt)
 	stop()

@@ -373,7 +373,7 @@ func TestRetargetNamesAllThatLeave(t *testing.T) {
 
 // Members that are down leave in one step. The question before the change and its status name each of them.
 func TestJointStepNamesEachMember(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 7, Replicas: 5})}
 		s.fill(100 << 10)

@@ -118,7 +118,7 @@ func TestIfShrinkingSkipsGrowthAndAwaitsHandover(t *testing.T) {
 }
 
 func TestApplyMembersOutlastsLeaderButNotAbort(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	inScene(t, 3, func(t *testing.T, s *scene) {
 		s.fill(100 << 10)
 		s.do("cluster limits --rate 1KiB")

@@ -174,7 +174,7 @@ func TestBackupOfStreamCostsWhatHasChanged(t *testing.T) {
 
 // Each file of a chain has the keys of a full snapshot, whatever happens to busy keys.
 func TestChainOfBusyKeys(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	const retention, many = time.Minute, 300
 	seen := map[snapshot.Bucket]string{}
 	var busy, neighbour string // two keys of one bucket

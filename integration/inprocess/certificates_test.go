@@ -200,8 +200,8 @@ func writeCAFile(t *testing.T, file string, cas ...*authority) {
 // Connections are renewed every second, so that they use the new certificates. In the end, a member
 // that trusts only the new CA can join.
 func TestReplaceCertificates(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	old, next := newAuthority(t), newAuthority(t)
 	shared := filepath.Join(t.TempDir(), "ca.pem") // CA file of all members
@@ -249,8 +249,8 @@ func TestReplaceCertificates(t *testing.T) {
 // Members still use connections with the old certificates when the old CA is dropped. They replace
 // them without a failed call, and a member that has not renewed its certificate is cut off.
 func TestDroppedCAEndsConnections(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	old, next := newAuthority(t), newAuthority(t)
 	shared := filepath.Join(t.TempDir(), "ca.pem")
@@ -279,7 +279,7 @@ func TestDroppedCAEndsConnections(t *testing.T) {
 // without a restart, and continue to serve. After it is taken off the list, it is a normal member
 // again.
 func TestRevoke(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	ca := newAuthority(t)
 	list := filepath.Join(t.TempDir(), "revoked")

@@ -57,7 +57,7 @@ func TestChurnLeavesNothing(t *testing.T) {
 // TestDepartedMembersAreFreed lets members with new IDs come and go: in order, and without a word. The
 // connections, goroutines and metric series must return to their level, also at a former leader.
 func TestDepartedMembersAreFreed(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 3})
 		type level struct{ connections, goroutines, series int }
@@ -77,7 +77,7 @@ func TestDepartedMembersAreFreed(t *testing.T) {
 		}
 		c.Remove(c.Add(1)...) // opens the lanes among the members that stay
 		before := measure()
-		for range testenv.ByTier(1, 1, 8) {
+		for range 8 {
 			guests := append(c.Add(1), c.Standby(5)...)
 			leader := slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return coordinator.Of(c.Node(i)).IsLeader() })
 			c.Pause(leader)

@@ -23,7 +23,7 @@ import (
 // A caller can compute keys that share a token. Together their values exceed a frame, and yet they
 // stop no refill, change, listing or snapshot.
 func TestKeysWithOneToken(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
 	typ := actor.NewType("deleter", actor.Options[struct{}]{})
 	sendDelete := actor.Handle(typ, "send", func(ctx context.Context, _ *struct{}, name string) (actor.None, error) {

@@ -246,7 +246,7 @@ func TestSlowDisk(t *testing.T) {
 // TestDiskWasSlowLongAgo makes two writes of a member slow, with a quiet time after each. A write that
 // hangs later must be noticed as soon as on any other disk.
 func TestDiskWasSlowLongAgo(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		var d disks
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: d.use})

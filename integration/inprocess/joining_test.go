@@ -206,7 +206,7 @@ func TestRemovalDuringOnRemoved(t *testing.T) {
 // A member that leaves ends without an error, even if the leader's answer is lost. After 3 s without a
 // leader, the member registers again. That is refused, possibly before its request to depart is answered.
 func TestLeaveEndsWithoutError(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	for outage := 3 * time.Second; outage < 5*time.Second; outage += 50 * time.Millisecond {
 		testenv.VirtualTime(t, func(t *testing.T) {
@@ -533,7 +533,7 @@ func TestPinnedKeysStay(t *testing.T) {
 // TestPlanBytes plans a join. The plan estimates how many keys and bytes will move, even while a
 // member does not answer.
 func TestPlanBytes(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	g := newGroup(t)
 	nodes := g.cluster(4, nil)

@@ -28,8 +28,8 @@ import (
 // sends them down every path: a write, a read, a listing, another owner, a joining member, a member
 // that fills again, a leaving member, and a backup over HTTP.
 func TestLargestState(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	type doc struct {
 		B []byte
@@ -107,7 +107,7 @@ func TestLargestState(t *testing.T) {
 // A change that removes many pages and adds a large one fits into one message. Time is virtual, so
 // it does not matter how long that takes.
 func TestLargestChange(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
 	type doc struct {
 		M actor.Map[string, bool]
@@ -210,7 +210,7 @@ func TestVeryLongTimes(t *testing.T) {
 // entries: all of it fits into one message. Time is virtual, so it does not matter how long a busy
 // machine needs to write and read that message.
 func TestFullKeyIsTakenOver(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
 	type doc struct{ M actor.Map[string, bool] }
 	typ := actor.NewType("doc", actor.Options[doc]{})

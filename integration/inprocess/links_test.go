@@ -69,7 +69,7 @@ func TestStrayWhileCutOff(t *testing.T) {
 // is dead. The new member joins when the first member is back, even if the cluster has removed the
 // first member in the meantime.
 func TestJoinWhileFounderIsDown(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	const removeAfter = 30 * time.Second
 	for _, away := range []time.Duration{10 * time.Second, 3 * removeAfter} {
 		for _, store := range []string{chainmail.StoreMemory, chainmail.StorePebble} {

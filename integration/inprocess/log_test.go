@@ -29,8 +29,8 @@ func (t *text) lines(words string) (out []string) {
 // One member is silent for a long time. The others log that in a few lines, and also log changes
 // and readiness. The events of a member that restarts later have their original times.
 func TestLogAndEventsReportSilentMember(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
 	var logs [4]text
 	inBubble(t, chainmailtest.Options{Members: 4, Durable: true, Config: func(i int, c *chainmail.Config) {
 		c.Membership.RemoveDownAfter = -1
@@ -38,7 +38,7 @@ func TestLogAndEventsReportSilentMember(t *testing.T) {
 	}}, func(t *testing.T, c *chainmailtest.Cluster) {
 		formed := time.Now()
 		c.Pause(3)
-		time.Sleep(testenv.ByTier(0, 6*time.Minute, 20*time.Minute))
+		time.Sleep(20 * time.Minute)
 		for i := range 3 {
 			if bad := append(logs[i].lines("level=WARN"), logs[i].lines("level=ERROR")...); len(bad) > 60 {
 				t.Errorf("m%d has logged %d warnings and errors: %s", i, len(bad), strings.Join(bad[:20], ""))

@@ -116,11 +116,11 @@ func checkDelivery(t *testing.T, log []mail, senders []*sender) {
 // senders use members that stay. The others use any member, including the fourth when it has only
 // begun to follow the Raft log.
 func TestBackAndForth(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	// longest is how long a post may take. Messages take no time in the bubble. So a longer wait
 	// means that a timer ran out, because a member was not told something.
 	const longest = 50 * time.Millisecond
-	rounds := testenv.ByTier(3, 3, 25)
+	const rounds = 25
 	const senders, steady, pause = 10, 8, 10 * time.Millisecond
 	l := newLedgers()
 	inBubble(t, chainmailtest.Options{Types: []actor.Registered{l.t}}, func(t *testing.T, c *chainmailtest.Cluster) {

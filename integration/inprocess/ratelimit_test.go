@@ -35,7 +35,7 @@ var (
 
 // m2 is away while states are written. When it returns, it must get each of them once, within the rate limit.
 func TestRepairKeepsTheRateLimit(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	const rate, photoBytes, keys, seconds = 128 << 10, 32 << 10, 128, 10
 	for name, x := range map[string]struct {
 		hasOlder, isBusy bool
@@ -49,9 +49,6 @@ func TestRepairKeepsTheRateLimit(t *testing.T) {
 		o := chainmailtest.Options{Types: []actor.Registered{albums}, Durable: true,
 			Config: func(_ int, c *chainmail.Config) { c.Transfer.Rate = rate }}
 		t.Run(name, func(t *testing.T) {
-			if !x.hasOlder {
-				testenv.SkipUnlessNightly(t)
-			}
 			inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
 				var names []string
 				for i := 0; len(names) < keys; i++ {

@@ -112,10 +112,10 @@ func TestWorkGoesOnElsewhere(t *testing.T) {
 // members restart these functions at a limited rate. Meanwhile calls to other keys are answered
 // about as fast as before.
 func TestManyKeysAreReactivated(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	keys := 20_000
 	switch {
-	case !testenv.Nightly || testenv.Race:
+	case testenv.Race:
 		keys = 5_000
 	case testenv.Soak:
 		keys = 100_000

@@ -60,7 +60,7 @@ func waitReady(t *testing.T, c *chainmailtest.Cluster, i int) {
 // When a member reports ready, all members route its keys to it, and keep doing so. Slow links
 // widen each window in which one member knows less than another.
 func TestReadyMemberOwnsItsKeys(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	const restarted = 0
 	for _, durable := range casesOfTier(false, true) {
 		for _, downtime := range []time.Duration{0, 3 * time.Second} {
@@ -86,6 +86,7 @@ func TestReadyMemberOwnsItsKeys(t *testing.T) {
 
 // A dead member or a broken link does not keep a member from becoming ready.
 func TestReadyDespiteUnreachableMember(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	for _, fault := range []string{"dead", "silent", "own link", "other link"} {
 		t.Run(fault, func(t *testing.T) {
 			inBubble(t, chainmailtest.Options{Members: 5, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {

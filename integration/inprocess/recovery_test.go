@@ -293,7 +293,7 @@ func TestSplitAfterRecoveryIsReported(t *testing.T) {
 
 // The old log has removed the survivor. That must not cost the survivor its store when it restarts.
 func TestOldLogDoesNotRemoveSurvivor(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := newSplitCluster(t, "x4")
 		s.remove("x1", "m3")

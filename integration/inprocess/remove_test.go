@@ -37,8 +37,8 @@ func putKeys(t *testing.T, c *chainmailtest.Cluster) (checkKeys func()) {
 // A member that stays dead is removed from the ring, and its keys get all their replicas again. So
 // two more deaths lose nothing. The third member stays, because two cannot hold three replicas.
 func TestDeadMembersAreRemoved(t *testing.T) {
-	testenv.SkipIfShort(t)
-	after := testenv.ByTier(time.Minute, time.Minute, 10*time.Minute)
+	testenv.SkipUnlessNightly(t)
+	const after = 10 * time.Minute
 	inBubble(t, chainmailtest.Options{Members: 5, RemoveDownAfter: after}, func(t *testing.T, c *chainmailtest.Cluster) {
 		checkKeys := putKeys(t, c)
 		for dead := range 3 {

@@ -20,6 +20,7 @@ import (
 // m1 has missed more data than its link carries in 20 s, and the commits that set reminders and
 // began workflows. It becomes the owner of their keys while it is being repaired.
 func TestNothingWaitsBehindRepair(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	const (
 		missedKeys, valueBytes = 1536, 4 << 10
 		linkBytesPerSecond     = 256 << 10

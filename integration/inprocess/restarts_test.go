@@ -156,6 +156,7 @@ func closeAll(t *testing.T, nodes []*chainmail.Node) {
 
 // After all members have stopped and started again, every acknowledged write is still there.
 func TestAllStopAndStartAgain(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	for name, place := range durable {
 		t.Run(name, func(t *testing.T) {
@@ -360,6 +361,7 @@ func TestStoreOfAnotherCluster(t *testing.T) {
 
 // A member that stops as planned causes no errors in any log. Neither does its start.
 func TestPlannedRestartsLogNoErrors(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	var mu sync.Mutex
 	var log strings.Builder

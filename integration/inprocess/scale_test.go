@@ -265,7 +265,7 @@ func TestJoinersCopyInParallel(t *testing.T) {
 // A member that has left the ring early in a long change ends normally after the change, even if
 // it was down for a moment. A member that the leader drops too early fails, and is then restarted.
 func TestRemovedMemberOutlastsLongChange(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	inBubble(t, chainmailtest.Options{Members: 3, Latency: time.Millisecond}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, co, first := t.Context(), coordinator.Of(c.Node(0)), c.Node(1)
 		check := func(_ any, err error) {

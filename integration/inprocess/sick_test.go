@@ -176,7 +176,7 @@ var diskFaults = []struct {
 func TestSickMemberBlocksNoWrite(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, fault := range diskFaults[:testenv.ByTier(0, 3, len(diskFaults))] {
-		for _, state := range memberStates[:testenv.ByTier(0, 2, len(memberStates))] {
+		for _, state := range memberStates[:testenv.ByTier(0, 1, len(memberStates))] {
 			t.Run(fault.name+"/"+state.name, func(t *testing.T) {
 				testenv.VirtualTime(t, func(t *testing.T) {
 					c := newSickCluster(t, state.members)
@@ -302,8 +302,8 @@ func TestMemberEndsWithoutItsFiles(t *testing.T) {
 // TestSlowDiskUnderLoad writes faster than the disk of one member can. Its backlog must not hold up
 // the keys that it owns.
 func TestSlowDiskUnderLoad(t *testing.T) {
-	testenv.SkipIfShort(t)
-	for _, took := range []time.Duration{5 * time.Second, time.Second, 20 * time.Second}[:testenv.ByTier(0, 1, 3)] {
+	testenv.SkipUnlessNightly(t)
+	for _, took := range []time.Duration{5 * time.Second, time.Second, 20 * time.Second} {
 		t.Run(took.String(), func(t *testing.T) {
 			testenv.VirtualTime(t, func(t *testing.T) {
 				c := newSickCluster(t, 3)

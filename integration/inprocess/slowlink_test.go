@@ -46,6 +46,7 @@ func makeSmallCalls(t *testing.T, c *chainmailtest.Cluster) (stop func()) {
 
 // A value crosses the links once for each other replica, and once more if another member owns its key.
 func TestLargePutsDoNotCongestSlowLinks(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	const valueBytes, linkBytesPerSecond = 1_000_000, 10_000_000 / 8
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Latency: time.Millisecond})

@@ -85,16 +85,14 @@ func (f spooledTable) Close() error {
 
 // Each key has one replica, so the joiner ends up with the only copy of its keys.
 func TestFaultDuringBulkCopyLosesNoWrite(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	points := []string{whileSpooling, whileSealing, afterIngestion}
-	for i, fault := range []string{"killed", "paused", "without power", "aborted"} {
-		for j, point := range points {
-			if testenv.Nightly || i == j {
-				t.Run(fault+" "+point, func(t *testing.T) {
-					t.Parallel()
-					testenv.VirtualTime(t, func(t *testing.T) { joinWithFault(t, fault, point) })
-				})
-			}
+	for _, fault := range []string{"killed", "paused", "without power", "aborted"} {
+		for _, point := range points {
+			t.Run(fault+" "+point, func(t *testing.T) {
+				t.Parallel()
+				testenv.VirtualTime(t, func(t *testing.T) { joinWithFault(t, fault, point) })
+			})
 		}
 	}
 }

@@ -16,13 +16,10 @@ import (
 
 // A replacement among nine members has one receiver, which gets each of the leaver's copies once.
 func TestReplacementMovesOnlyTheLeaversCopies(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	for _, zones := range []int{1, 3} {
 		for _, isDead := range []bool{false, true} {
 			t.Run(fmt.Sprintf("zones=%d,dead=%t", zones, isDead), func(t *testing.T) {
-				if isDead == (zones == 1) { // the other two have each property once
-					testenv.SkipUnlessNightly(t)
-				}
 				inZones := func(i int, c *chainmail.Config) { c.Zone = fmt.Sprint("z", i%zones) }
 				inBubble(t, chainmailtest.Options{Members: 9, Config: inZones}, func(t *testing.T, c *chainmailtest.Cluster) {
 					replaceAndCount(t, c, isDead)

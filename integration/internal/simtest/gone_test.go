@@ -11,8 +11,8 @@ import (
 // Most runs have two replicas. There, the death of a joining member must not keep others from
 // serving their keys.
 func TestGone(t *testing.T) {
-	testenv.SkipIfShort(t)
-	died, runs := 0, testenv.ByTier(0, 60, 150)
+	testenv.SkipUnlessNightly(t)
+	died, runs := 0, 150
 	for seed := uint64(1); seed <= uint64(runs); seed++ {
 		o, err := Draw(seed).Without("all")
 		if err != nil {

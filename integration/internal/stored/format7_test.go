@@ -86,7 +86,7 @@ func TestFormat7OpenCallsAndChildrenRestore(t *testing.T) {
 
 // Imported calls take effect once through later snapshots and restores, whether they have run by then or not.
 func TestFormat7CallsStayWithTheirEffects(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	dir, facts := extract(t, format7, "pebble")
 	c := startEmpty(t, facts, shop.Format7Types())
@@ -132,7 +132,7 @@ func TestFormat7CallsStayWithTheirEffects(t *testing.T) {
 
 // A member of 0.1.0 would not find the imported outcomes, and would run their calls again.
 func TestFormat7NeedsFinalUpgrade(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	old, _ := extract(t, format7, "pebble")
 	dir, facts := extract(t, process.Releases[0], "pebble")
