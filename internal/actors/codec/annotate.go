@@ -46,6 +46,7 @@ func errChanges(t reflect.Type) error {
 // errMustDecode, unless the value is of a sort that the codec is known to keep, except for zones.
 type annotator struct {
 	hasUnportableTime bool // portableTime changes one of the times
+	isMessage         bool // see messagePage
 }
 
 // annotate returns the annotation that turns got into v, or nil if it needs none.
@@ -223,7 +224,9 @@ func (n *annotator) annotateInterface(l *layout, v, got reflect.Value) (*annotat
 		return n.annotate(content, v.Elem(), got.Elem())
 	}
 	name, ok := typeName(content.t)
-	if !ok {
+	if !ok && n.isMessage {
+		return nil, nil
+	} else if !ok {
 		return nil, fmt.Errorf("an interface holds a %s, which would be decoded as another type; "+
 			"give the field that type, or convert the value to numbers, strings, slices and maps", content.t)
 	}
@@ -232,7 +235,8 @@ func (n *annotator) annotateInterface(l *layout, v, got reflect.Value) (*annotat
 	if err != nil {
 		return nil, err
 	}
-	if decoded, _ := cborEncoder.Marshal(got.Interface()); !bytes.Equal(decoded, want) {
+	needsMeasure := n.isMessage && arrayInName.MatchString(name) // annotation.measure sees only a Value
+	if decoded, _ := cborEncoder.Marshal(got.Interface()); needsMeasure || !bytes.Equal(decoded, want) {
 		typed.Value = want
 	}
 	converted, err := typed.typedValue(got)

@@ -57,7 +57,7 @@ func (a *annotation) part(name string) *annotation {
 	return a.Parts[name]
 }
 
-// entryName returns the key of a map's entry as the codec writes it, like a rawKey.
+// entryName returns the key of a map's entry: its encoding in CBOR, or its text in JSON.
 func (l *layout) entryName(key reflect.Value) (string, error) {
 	var b []byte
 	var err error

@@ -55,7 +55,10 @@ func (c cborCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, v) 
 
 // Unmarshal decodes CBOR into v. It copies data first, because an UnmarshalBinary or UnmarshalCBOR
 // method may keep it.
-func (cborCodec) Unmarshal(data []byte, v any) error {
+func (c cborCodec) Unmarshal(data []byte, v any) error {
+	if bytes.HasPrefix(data, longMarker) {
+		return UnmarshalMessage(c, data, v)
+	}
 	return cborDecoder.Unmarshal(bytes.Clone(data), v)
 }
 
@@ -65,7 +68,12 @@ func (c jsonCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, v) 
 
 // Unmarshal decodes JSON into v. It copies data first, because an UnmarshalJSON method may keep
 // it.
-func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(bytes.Clone(data), v) }
+func (c jsonCodec) Unmarshal(data []byte, v any) error {
+	if bytes.HasPrefix(data, longMarker) {
+		return UnmarshalMessage(c, data, v)
+	}
+	return json.Unmarshal(bytes.Clone(data), v)
+}
 
 // marshalUnchecked encodes v with c, which is CBOR or JSON. v must not contain itself.
 func marshalUnchecked(c Codec, v any) ([]byte, error) {

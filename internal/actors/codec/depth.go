@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"sync"
 )
 
 // maxDepth is how deep values may be nested. Encoding a value that contains itself would overflow
@@ -86,17 +85,12 @@ type codecType struct {
 	t reflect.Type
 }
 
-var deepTypes sync.Map // of codecType to bool
+var deepTypes memo[codecType, bool]
 
 // mayBeDeep reports whether values of t can be nested without bound, because t contains a
 // recursive type or an interface. The result is cached.
 func mayBeDeep(c Codec, t reflect.Type) bool {
-	if known, ok := deepTypes.Load(codecType{c, t}); ok {
-		return known.(bool)
-	}
-	deep := isDeep(c, t, nil)
-	deepTypes.Store(codecType{c, t}, deep)
-	return deep
+	return deepTypes.get(codecType{c, t}, func() bool { return isDeep(c, t, nil) })
 }
 
 func isDeep(c Codec, t reflect.Type, enclosing []reflect.Type) bool {

@@ -8,14 +8,15 @@
 //	typecheck.go        finds types that a codec cannot encode, or cannot decode again
 //	lostfields.go       finds fields that would silently become zero
 //	depth.go            checks values with interfaces or recursive types each time they are encoded
-//	unknownfields.go    preserves fields that only a newer program knows, and detects renamed ones
+//	unknownfields.go    preserves fields that only a newer program knows
 //	message.go          finds the set fields of a message, whichever program has encoded it
+//	messagepage.go      encodes a message as a page, so that it keeps what a state keeps
 //	messagejson.go      the same for JSON with fields that this program lacks
 //	outline.go          where the encoding of a type has fields, and which of them are set
 //	syntax.go           takes CBOR and JSON apart without decoding them
 //	json.go             JSON for people, and for callers that are not Go programs
 //	jsonreader.go       reads their JSON without changing it
-//	jsoncheck.go        finds what encoding/json would drop of it
+//	goversions.go       reads or refuses the types whose JSON depends on the version of Go
 //	size.go             finds the memory that decoding would take
 //	fields.go           questions about Go types that depend on no codec
 //
@@ -26,7 +27,6 @@
 //	annotation.go            what a page stores beside its codec's bytes, and how that is applied
 //	header.go                the place of an annotation in its page
 //	annotate.go              finds the annotation of a value, or refuses the value
-//	unknownannotations.go    preserves the annotations of fields that only a newer program knows
 //	zone.go, typenames.go    the names of time zones; of the types of values in interfaces
 //	scan.go, aliases.go      detect changes in memory; find parts that share memory
 //	rewrite.go               changes a value in memory to what its page has

@@ -3,6 +3,7 @@ package codec
 import (
 	"reflect"
 	"slices"
+	"sync"
 )
 
 // Promotes reports whether an embedded type has exported fields.
@@ -12,24 +13,50 @@ func Promotes(t reflect.Type) bool {
 	})
 }
 
-// Contains reports whether t is, or contains, a type whose pointer implements the interface iface.
-func Contains(t, iface reflect.Type) bool { return contains(t, iface, nil) }
+// typesIn returns t and each type within it, once. It skips the parts of a leaf, and the fields that it does not
+// follow.
+func typesIn(t reflect.Type, isLeaf func(reflect.Type) bool, follows func(reflect.StructField) bool) []reflect.Type {
+	all := []reflect.Type{t}
+	add := func(t reflect.Type) {
+		if !slices.Contains(all, t) {
+			all = append(all, t)
+		}
+	}
+	for i := 0; i < len(all); i++ {
+		if isLeaf(all[i]) {
+			continue
+		}
+		switch t := all[i]; t.Kind() {
+		case reflect.Map:
+			add(t.Key())
+			add(t.Elem())
+		case reflect.Pointer, reflect.Slice, reflect.Array:
+			add(t.Elem())
+		case reflect.Struct:
+			for f := range t.Fields() {
+				if follows(f) {
+					add(f.Type)
+				}
+			}
+		}
+	}
+	return all
+}
 
-func contains(t, iface reflect.Type, enclosing []reflect.Type) bool {
-	if slices.Contains(enclosing, t) {
-		return false
-	}
-	if reflect.PointerTo(t).Implements(iface) {
-		return true
-	}
-	enclosing = append(enclosing, t)
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return contains(t.Elem(), iface, enclosing)
-	case reflect.Map:
-		return contains(t.Elem(), iface, enclosing) || contains(t.Key(), iface, enclosing)
-	}
-	return anyField(t, func(f reflect.StructField) bool { return contains(f.Type, iface, enclosing) })
+// allTypesIn is typesIn for all parts, except for those of a time.
+func allTypesIn(t reflect.Type) []reflect.Type {
+	return typesIn(t, func(t reflect.Type) bool { return t == timeType }, func(reflect.StructField) bool { return true })
+}
+
+// encodedTypesIn is typesIn for the parts that c, which is CBOR or JSON, visits.
+func encodedTypesIn(c Codec, t reflect.Type) []reflect.Type {
+	return typesIn(t, func(t reflect.Type) bool { return HasOwnEncoding(c, t) },
+		func(f reflect.StructField) bool { return isEncoded(c, f) })
+}
+
+// Contains reports whether t is, or contains, a type whose pointer implements the interface iface.
+func Contains(t, iface reflect.Type) bool {
+	return slices.ContainsFunc(allTypesIn(t), func(t reflect.Type) bool { return reflect.PointerTo(t).Implements(iface) })
 }
 
 // IsComparable reports whether == finds every difference between two values of a type that are
@@ -59,4 +86,15 @@ func deref(t reflect.Type) reflect.Type {
 		return t.Elem()
 	}
 	return t
+}
+
+// A memo caches the answers to one question about types.
+type memo[K comparable, V any] struct{ answers sync.Map }
+
+func (m *memo[K, V]) get(key K, compute func() V) V {
+	v, ok := m.answers.Load(key)
+	if !ok {
+		v, _ = m.answers.LoadOrStore(key, compute())
+	}
+	return v.(V)
 }

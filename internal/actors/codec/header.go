@@ -2,6 +2,7 @@ package codec
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -15,6 +16,7 @@ import (
 //
 // No value of CBOR or JSON begins with 0xff. Others may begin with anything, so a value that begins with
 // longMarker is refused. Their annotation passes through the codec, because that may encrypt.
+// A message has longMarker with each codec.
 var (
 	shortMarker = []byte("\xff")
 	longMarker  = []byte("\xff\xc1annotated\x00")
@@ -29,7 +31,7 @@ var annotationDecoder = func() cbor.DecMode {
 }()
 
 func (p *Page) marker() []byte {
-	if p.layout.codec == nil {
+	if p.layout.codec == nil || p.isMessage {
 		return longMarker
 	}
 	return shortMarker
@@ -40,7 +42,7 @@ func (p *Page) split(page []byte) (a *annotation, value []byte, err error) {
 	rest, isAnnotated := bytes.CutPrefix(page, p.marker())
 	switch {
 	case !isAnnotated:
-		return nil, page, nil
+		value = page
 	case p.layout.codec != nil:
 		value, err = annotationDecoder.UnmarshalFirst(rest, &a)
 	default:
@@ -48,6 +50,9 @@ func (p *Page) split(page []byte) (a *annotation, value []byte, err error) {
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("decode its annotation: %w", err)
+	}
+	if p.hasFormerNames && json.Valid(value) {
+		value = withCurrentNames(p.layout.t, value)
 	}
 	return a, value, nil
 }

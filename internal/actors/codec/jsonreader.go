@@ -3,13 +3,17 @@ package codec
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
+	"errors"
 	"fmt"
 	"io"
 	"math"
 	"math/big"
 	"reflect"
-	"regexp"
+	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // JSONReader reads the JSON that users send, without the lossy defaults of encoding/json. It refuses unknown
@@ -22,123 +26,120 @@ type JSONReader struct {
 	Admit func(text []byte) error
 }
 
-// NewJSONReader returns a reader of the values in r, which must be valid UTF-8; see package textio.
+// NewJSONReader returns a reader of the values in r.
 func NewJSONReader(r io.Reader) JSONReader { return JSONReader{Decoder: json.NewDecoder(r)} }
 
 // Decode reads the next value into v. A number in an interface becomes a float64, unless it is an
 // integer of 2^53 or more. That becomes an int64, or a *big.Int if it does not fit.
-func (r JSONReader) Decode(v any) error { return r.Decoder.Decode(&strictTarget{v, r.Admit}) }
-
-// strictTarget gets the text of a value from a json.Decoder, without a copy.
-type strictTarget struct {
-	v     any
-	admit func(text []byte) error
+func (r JSONReader) Decode(v any) error {
+	return r.Decoder.Decode(new(textFunc(func(text []byte) (err error) {
+		if r.Admit != nil {
+			err = r.Admit(text)
+		} else {
+			err = checkJSONSize(text, v)
+		}
+		if err != nil {
+			return err
+		}
+		return decodeStrict(text, v)
+	})))
 }
 
-func (s *strictTarget) UnmarshalJSON(text []byte) (err error) {
-	if s.admit != nil {
-		err = s.admit(text)
-	} else {
-		err = checkJSONSize(text, s.v)
-	}
-	if err != nil {
-		return err
-	}
-	return decodeStrict(text, s.v)
-}
+// A textFunc gets the text of a value from a json.Decoder, without a copy.
+type textFunc func(text []byte) error
 
-// decodeStrict decodes one valid JSON value, without spaces around it.
+func (f textFunc) UnmarshalJSON(text []byte) error { return f(text) }
+
+// strictOptions keep the forms of version 1, in which the codec JSON and MarshalJSON write.
+var strictOptions = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsonv2.RejectUnknownMembers(true),
+	jsontext.AllowDuplicateNames(false), jsontext.AllowInvalidUTF8(false), json.UnmarshalArrayFromAnyLength(false))
+
+// decodeStrict decodes a text by the rules of JSONReader. It allocates nothing for a malformed one.
 func decodeStrict(text []byte, v any) error {
-	t := reflect.TypeOf(v)
-	if err := checkJSON(text, t); err != nil {
-		return err
+	options := withExactNumbers(strictOptions, v)
+	err := jsonv2.Unmarshal(text, v, options)
+	// An array may have fewer elements than its type. No option allows that without allowing more.
+	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && mismatch.Type != nil &&
+		mismatch.Type.Kind() == reflect.Array {
+		if t := MeasureJSON(text, reflect.TypeOf(v)).overfullArray; t != nil {
+			return fmt.Errorf("an array has more than the %d elements of its type", t.Len())
+		}
+		options = jsonv2.JoinOptions(options, json.UnmarshalArrayFromAnyLength(true))
+		err = jsonv2.Unmarshal(text, v, options)
 	}
-	// These need no options of a Decoder, which costs more than a scalar, and would copy a json.RawMessage twice.
-	if t = decodedAs(t); t == nil || t.Kind() <= reflect.Float64 || t.Kind() == reflect.String {
-		return json.Unmarshal(text, v)
-	}
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-	return decodeExact(d, v)
-}
-
-var longInteger = regexp.MustCompile(`[0-9]{16}`)
-
-// UnmarshalMessage is like c.Unmarshal, but JSON keeps a large integer in an interface exact, as
-// JSONReader does. A page needs none of this, because its annotation has the integer.
-func UnmarshalMessage(c Codec, body []byte, v any) error {
-	if c != JSON || !mayBeDeep(c, reflect.TypeOf(v)) || !longInteger.Match(body) || !json.Valid(body) {
-		return c.Unmarshal(body, v)
-	}
-	return decodeExact(json.NewDecoder(bytes.NewReader(body)), v)
-}
-
-func decodeExact(d *json.Decoder, v any) error {
-	d.UseNumber()
-	if err := d.Decode(v); err != nil || !mayBeDeep(JSON, reflect.TypeOf(v)) {
-		return err
-	}
-	return convertNumbers(reflect.ValueOf(v))
-}
-
-// convertNumbers replaces each json.Number that the decoder has put into an interface within v.
-func convertNumbers(v reflect.Value) error {
-	if !v.IsValid() || !mayHoldInterface(v.Type()) {
+	switch {
+	case err == nil:
 		return nil
+	case !utf8.Valid(text):
+		return errors.New("the JSON is not valid UTF-8")
+	case !json.Valid(text):
+		return syntaxError(text)
 	}
-	switch v.Kind() {
-	case reflect.Interface:
-		if n, ok := v.Interface().(json.Number); ok && v.CanSet() {
-			x, err := exactNumber(n)
-			v.Set(reflect.ValueOf(x))
-			return err
-		}
-		return convertNumbers(v.Elem())
-	case reflect.Pointer:
-		return convertNumbers(v.Elem())
-	case reflect.Map:
-		return convertMapNumbers(v)
-	case reflect.Struct:
-		for f, field := range v.Fields() {
-			if !f.IsExported() && (!f.Anonymous || f.Type.Kind() != reflect.Struct) {
-				continue
-			}
-			if err := convertNumbers(field); err != nil {
-				return err
-			}
-		}
-	default:
-		for i := 0; i < v.Len() && mayHoldInterface(v.Type().Elem()); i++ {
-			if err := convertNumbers(v.Index(i)); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	// Only the errors of version 2 have a path. But it refuses some Go types, so it cannot come first.
+	return withPath(err, jsonv2.Unmarshal(text, v, options, json.ReportErrorsWithLegacySemantics(false)))
 }
 
-func convertMapNumbers(m reflect.Value) error {
-	value := reflect.New(m.Type().Elem()).Elem() // the values in a map cannot be set
-	for entry := m.MapRange(); mayHoldInterface(value.Type()) && entry.Next(); {
-		value.SetIterValue(entry)
-		if err := convertNumbers(value); err != nil {
-			return err
-		}
-		m.SetMapIndex(entry.Key(), value)
+// syntaxError returns the error for a text that is not exactly one JSON value.
+func syntaxError(text []byte) error {
+	err := json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage))
+	switch {
+	case errors.Is(err, io.EOF):
+		return errors.New("there is no JSON value")
+	case err == nil:
+		return errors.New("there is more text after the JSON value")
 	}
-	return nil
+	return err
 }
 
-// mayHoldInterface reports whether encoding/json may fill an interface in a t. It does not for a type
-// that decodes itself, whose value may even contain cycles.
-func mayHoldInterface(t reflect.Type) bool {
-	switch t.Kind() {
-	case reflect.Interface, reflect.Pointer:
-		return true
-	case reflect.Map, reflect.Struct, reflect.Slice, reflect.Array:
-		return !decodesItself(t)
+// withPath returns the better of the errors of both versions of encoding/json for a well-formed text.
+func withPath(v1, v2 error) error {
+	in := func(p jsontext.Pointer) string {
+		if p == "" {
+			return ""
+		}
+		return fmt.Sprintf(" in %.100q", strings.Join(slices.Collect(p.Tokens()), "."))
 	}
-	return false
+	if e, ok := errors.AsType[*jsonv2.SemanticError](v2); ok && errors.Is(e.Err, jsonv2.ErrUnknownName) {
+		return fmt.Errorf("%w%s", v1, in(e.JSONPointer.Parent()))
+	} else if ok {
+		return v1
+	}
+	e, ok := errors.AsType[*jsontext.SyntacticError](v2)
+	switch {
+	case !ok:
+		return v1
+	case errors.Is(e, jsontext.ErrDuplicateName):
+		return fmt.Errorf("the name %.100q occurs twice%s; keep one", e.JSONPointer.LastToken(), in(e.JSONPointer.Parent()))
+	}
+	return fmt.Errorf(`a string has half of a surrogate pair (\ud800 to \udfff)%s; it may have been cut in the `+
+		"middle of an emoji, so send whole characters", in(e.JSONPointer))
+}
+
+// withExactNumbers returns options that keep a large integer exact, if v may have an interface.
+func withExactNumbers(options json.Options, v any) json.Options {
+	if !mayBeDeep(JSON, reflect.TypeOf(v)) {
+		return options
+	}
+	return jsonv2.JoinOptions(options, exactNumbers)
+}
+
+var exactNumbers = numbersAs(exactNumber)
+
+// numbersAs returns the option by which convert decodes the numbers in interfaces.
+func numbersAs(convert func(json.Number) (any, error)) json.Options {
+	return jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(func(d *jsontext.Decoder, ptr any) error {
+		v := reflect.ValueOf(ptr).Elem() // a *any would miss the interfaces that have a name
+		if v.Kind() != reflect.Interface || v.NumMethod() > 0 || d.PeekKind() != jsontext.KindNumber {
+			return errors.ErrUnsupported
+		}
+		text, err := d.ReadValue()
+		if err != nil {
+			return err
+		}
+		n, err := convert(json.Number(text))
+		v.Set(reflect.ValueOf(n))
+		return err
+	}))
 }
 
 func exactNumber(n json.Number) (any, error) {

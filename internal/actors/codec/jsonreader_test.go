@@ -7,10 +7,12 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"time"
 )
 
 func TestJSONReaderChangesNothing(t *testing.T) {
-	type inner struct{ In any }
+	type named any
+	type inner struct{ In named }
 	type message struct {
 		inner
 		Map  map[string]inner
@@ -60,15 +62,21 @@ func TestJSONReaderDropsNothing(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"id":1, "Pairs":[[1,2] , null], "ByName":{"a":{"ID":1},"A":{}}, "Free":[{"a":1},{"a":2}]}`: "<nil>",
 
-		`{"ID":1,"ID":1}`:                    `"ID" occurs twice`,
-		`{"ByName":{"a":{"ID":1, "id" :2}}}`: `"ID" occurs twice`,
-		`{"ByName":{"a":{},"\u0061":{}}}`:    `"a" occurs twice`,
-		`{"ByRank":{"1":1,"01":2}}`:          `"1" occurs twice`,
-		`{"Free":[{"a":1,"a":2}]}`:           `"a" occurs twice`,
-		`{"Raw":{"a":1,"a":2}}`:              `"a" occurs twice`,
-		" ":                                  "no JSON value",
-		"{\"Free\":\"B\xe4r\"}":              "not valid UTF-8",
-		`{"Pairs":[[1,2],[1,2,3]]}`:          "more than the 2 elements",
+		`{"ID":1,"ID":1}`:                            `"ID" occurs twice`,
+		`{"ByName":{"a":{"ID":1, "id" :2}}}`:         `"id" occurs twice in "ByName.a"; keep one`,
+		`{"ByName":{"a":{},"\u0061":{}}}`:            `"a" occurs twice`,
+		`{"ByRank":{"1":1,"01":2}}`:                  `"01" occurs twice in "ByRank"`,
+		`{"Free":[{"a":1,"a":2}]}`:                   `"a" occurs twice`,
+		`{"Raw":{"a":1,"a":2}}`:                      `"a" occurs twice`,
+		`{"Pairs":[[1],[]]}`:                         "<nil>",
+		`{"Pairs":[[1],[1,2,0]]}`:                    "more than the 2 elements",
+		`{"Pairs":[[1]],"ByName":{"a":{"Other":1}}}`: `unknown field "Other" in "ByName.a"; write`,
+		`{"Pairs":[[1,"2"]]}`:                        `a string does not fit "Pairs.0.1"; write`,
+		`{"Raw":["\ud83d"]}`:                         `surrogate pair (\ud800 to \udfff) in "Raw.0"`,
+		`{"ID":1} 2`:                                 "more text",
+		" ":                                          "no JSON value",
+		"{\"Free\":\"B\xe4r\"}":                      "not valid UTF-8",
+		`{"Pairs":[[1,2],[1,2,3]]}`:                  "more than the 2 elements",
 	} {
 		if err := ReadJSON([]byte(text), new(message)); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", text, err, want)
@@ -95,4 +103,28 @@ func FuzzReadJSON(f *testing.F) {
 			t.Errorf("%q is accepted", text)
 		}
 	})
+}
+
+func BenchmarkReadJSON(b *testing.B) {
+	type line struct {
+		Item  string
+		Count int
+		Price float64
+		At    time.Time
+	}
+	type order struct {
+		ID    string
+		Lines []line
+	}
+	sent := order{ID: "order-1"}
+	for i := range 20 {
+		sent.Lines = append(sent.Lines, line{"apples", i, 2.5, time.Unix(int64(i), 0).UTC()})
+	}
+	text, _ := json.Marshal(sent)
+	b.ReportAllocs()
+	for b.Loop() {
+		if err := ReadJSON(text, new(order)); err != nil {
+			b.Fatal(err)
+		}
+	}
 }

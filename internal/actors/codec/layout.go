@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"reflect"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -141,16 +140,17 @@ func (b *layoutBuilder) addFields(l *layout, t reflect.Type, index []int) (hasAl
 			hasAll = false
 			continue
 		}
-		name, options, _ := strings.Cut(tagOf(b.codec, f), ",")
+		tag := tagOf(b.codec, f)
+		name := tag.Name
 		if b.codec == nil { // its tags, and what it does with embedded structs, are not known
 			name = f.Name
 		}
 		x := fieldLayout{
 			layout: b.build(f.Type), name: cmp.Or(name, f.Name), goName: f.Name, index: slices.Concat(index, f.Index),
 			isEmbedded:  f.Anonymous && name == "" && deref(f.Type).Kind() == reflect.Struct,
-			isOmissible: strings.Contains(options, "omit"),
+			isOmissible: tag.IsOmissible(),
 		}
-		x.mayOmitAny = strings.Contains(options, "omitzero") && x.kind != kindTime &&
+		x.mayOmitAny = tag.Has("omitzero") && x.kind != kindTime &&
 			implements(f.Type, reflect.TypeFor[interface{ IsZero() bool }]())
 		if x.isEmbedded && embedsType(deref(f.Type), t, nil) { // its fields would have the names of those of t
 			x.isEmbedded = false

@@ -1,23 +1,17 @@
 package codec
 
 import (
-	"cmp"
 	"fmt"
 	"reflect"
 	"sync"
 )
 
-var lostFields sync.Map // of codecType to the result of lostField
+var lostFields memo[codecType, string]
 
 // lostField describes a field, at any depth of t, that c leaves out although no tag asks for that.
 // It returns "" if there is none. c is CBOR or JSON.
 func lostField(c Codec, t reflect.Type) string {
-	if known, ok := lostFields.Load(codecType{c, t}); ok {
-		return known.(string)
-	}
-	why := fieldProblem(c, t, map[reflect.Type]bool{}, whyLost)
-	lostFields.Store(codecType{c, t}, why)
-	return why
+	return lostFields.get(codecType{c, t}, func() string { return fieldProblem(c, t, whyLost) })
 }
 
 // A fieldCheck returns what is wrong with the field f of the struct in, or "".
@@ -25,26 +19,14 @@ type fieldCheck func(c Codec, in reflect.Type, f reflect.StructField) string
 
 // fieldProblem applies check to the fields of all structs that c visits when it encodes a t, and
 // returns the first problem.
-func fieldProblem(c Codec, t reflect.Type, seen map[reflect.Type]bool, check fieldCheck) string {
-	if seen[t] || HasOwnEncoding(c, t) { // checked already, or c does not visit its fields
-		return ""
-	}
-	seen[t] = true
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return fieldProblem(c, t.Elem(), seen, check)
-	case reflect.Map:
-		return cmp.Or(fieldProblem(c, t.Key(), seen, check), fieldProblem(c, t.Elem(), seen, check))
-	case reflect.Struct:
-		for f := range t.Fields() {
-			if why := check(c, t, f); why != "" {
-				return fmt.Sprintf("field %s of %s %s", f.Name, t, why)
-			}
-			if !isEncoded(c, f) {
-				continue
-			}
-			if why := fieldProblem(c, f.Type, seen, check); why != "" {
-				return why
+func fieldProblem(c Codec, t reflect.Type, check fieldCheck) string {
+	for _, in := range encodedTypesIn(c, t) {
+		if in.Kind() != reflect.Struct || HasOwnEncoding(c, in) {
+			continue
+		}
+		for f := range in.Fields() {
+			if why := check(c, in, f); why != "" {
+				return fmt.Sprintf("field %s of %s %s", f.Name, in, why)
 			}
 		}
 	}
@@ -61,10 +43,10 @@ func whyLost(c Codec, in reflect.Type, f reflect.StructField) string {
 	case isDeclared || isGenerated || !HoldsData(f):
 	case !f.IsExported() && !isEmbeddedStruct:
 		return "is not exported, so it would become zero; export it, or tag it `page:\"-\"` if that is intended"
-	case tagOf(c, f) == "-" && c == JSON:
+	case tagOf(c, f).IsIgnored && c == JSON:
 		return "has the tag `json:\"-\"`, so it would become zero; " +
 			"remove the tag, or add `page:\"-\"` if that is intended"
-	case tagOf(c, f) == "-":
+	case tagOf(c, f).IsIgnored:
 		return fmt.Sprintf("has the tag `json:\"-\"`, so it would become zero; "+
 			"add `cbor:%q` to keep it, or `page:\"-\"` if that is intended", f.Name)
 	}
@@ -88,7 +70,7 @@ func IgnoredPageTag(codec Codec, t reflect.Type) string {
 	if c == nil || EncodesNatively(codec, t) {
 		return ""
 	}
-	return fieldProblem(c, t, map[reflect.Type]bool{}, func(c Codec, _ reflect.Type, f reflect.StructField) string {
+	return fieldProblem(c, t, func(c Codec, _ reflect.Type, f reflect.StructField) string {
 		if f.Tag.Get("page") == "-" && f.IsExported() && isEncoded(c, f) {
 			return "is inside a page, so it would be stored in spite of `page:\"-\"`; " +
 				"add `json:\"-\"`, and no cbor tag"

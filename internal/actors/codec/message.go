@@ -56,7 +56,8 @@ func (m *Message) Mark(body []byte) []byte {
 	if !isAmbiguous || o == nil {
 		return body
 	}
-	return o.rewrite(body, func(o *outline, all []entry) []entry {
+	header, value := CutAnnotation(body)
+	return withPrefix(header, o.rewrite(value, func(o *outline, all []entry) []entry {
 		kept := all[:0]
 		for _, e := range all {
 			isClear := e.field == nil || e.field.isStruct || e.isUnset == looksUnset(o.syntax, e.value)
@@ -69,7 +70,7 @@ func (m *Message) Mark(body []byte) []byte {
 			kept = append(kept, e)
 		}
 		return kept
-	})
+	}))
 }
 
 // Unmark is the inverse of Mark.
@@ -93,12 +94,13 @@ func (m *Message) Dropped(body []byte, v any, isRetired func(path string) bool) 
 		return unknownIn(marshalSource(v).(proto.Message).ProtoReflect(), isRetired != nil)
 	}
 	o, _ := m.outline()
-	return o.dropped(body, isRetired)
+	return o.dropped(WithoutAnnotation(body), isRetired)
 }
 
 // DroppedInList is Dropped for the elements of a list that the codec can decode, from the one with the
 // index first on. It also returns the index of the element. Paths begin at the element.
 func (m *Message) DroppedInList(body []byte, first int, isRetired func(path string) bool) (index int, path string) {
+	body = WithoutAnnotation(body)
 	o, _ := m.outline()
 	if o == nil || !o.syntax.isValid(body) {
 		return 0, ""
@@ -147,7 +149,7 @@ func unknownIn(m protoreflect.Message, ignoresReserved bool) (path string) {
 
 // SetFields returns the set fields of a message in a form that is the same for all programs that have
 // those. It returns nil if only the bytes of body can be compared. Hashes of the result are stored, so
-// it must never change.
+// it must never change. body must have no annotation, and neither must that of Encodings.
 func (m *Message) SetFields(body []byte) []byte {
 	o, _ := m.outline()
 	if o == nil || !o.syntax.isValid(body) {

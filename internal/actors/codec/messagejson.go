@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"reflect"
 )
 
@@ -89,33 +90,17 @@ func indexValues(s syntax, class valueClass, items [][]byte) func(name []byte) i
 
 // transcode converts a JSON value of an unknown type to the codec. It returns nil if that fails.
 func (m *Message) transcode(text []byte) []byte {
-	in := json.NewDecoder(bytes.NewReader(text))
-	in.UseNumber()
 	var v any
-	if in.Decode(&v) != nil {
+	if jsonv2.Unmarshal(text, &v, json.DefaultOptionsV1(), integersFirst) != nil {
 		return nil
 	}
-	b, _ := Base(m.codec).Marshal(withNumbers(v))
+	b, _ := Base(m.codec).Marshal(v)
 	return b
 }
 
-// withNumbers replaces each json.Number in v by an integer, or else by a float.
-func withNumbers(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		if n, err := v.Int64(); err == nil {
-			return n
-		}
-		f, _ := v.Float64()
-		return f
-	case []any:
-		for i := range v {
-			v[i] = withNumbers(v[i])
-		}
-	case map[string]any:
-		for key := range v {
-			v[key] = withNumbers(v[key])
-		}
+var integersFirst = numbersAs(func(n json.Number) (any, error) {
+	if i, err := n.Int64(); err == nil {
+		return i, nil
 	}
-	return v
-}
+	return n.Float64()
+})

@@ -111,8 +111,8 @@ func (b *outlineBuilder) addFields(o *outline, t reflect.Type) {
 	}
 	o.fields = map[string]*fieldOutline{}
 	o.folded = map[string]*fieldOutline{}
-	types, _ := EncodedFields(b.codec, t)
-	for name, t := range types {
+	for _, field := range StructOf(b.codec, t).Fields {
+		name, t := field.Name, field.Type
 		f := &fieldOutline{outline: b.build(t)}
 		f.isStruct = t.Kind() == reflect.Struct && f.outline != nil
 		f.isNillable = isNillable(t.Kind())

@@ -2,26 +2,27 @@ package codec
 
 import (
 	"bytes"
+	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"hash/maphash"
 	"reflect"
 )
 
-// Page stores the values of one type in pages: a field of a state, or the entries of a container. Unlike
-// a message, such a value must be the same in memory as after it was decoded. See annotation.
+// Page stores the values of one type in pages: a field of a state, or the entries of a container. Such a value
+// must be the same in memory as after it was decoded. See annotation.
 type Page struct {
-	codec    Codec
-	layout   *layout
-	hasCache bool // the value has fields that are not stored
+	codec          Codec
+	layout         *layout
+	hasCache       bool // the value has fields that are not stored
+	hasFormerNames bool // see withCurrentNames
+	isMessage      bool // see messagePage
 }
 
 // PageOf returns the Page for values of type t, which Problem has accepted.
 func PageOf(c Codec, t reflect.Type) *Page {
-	base := Base(c)
-	if EncodesNatively(c, t) {
-		base = nil
-	}
+	base := baseFor(c, t)
 	isCache := func(_ Codec, _ reflect.Type, f reflect.StructField) string {
 		if f.Tag.Get("page") == "-" || f.Type.Kind() == reflect.Func || f.Type.Kind() == reflect.Chan {
 			return "is not stored"
@@ -29,7 +30,16 @@ func PageOf(c Codec, t reflect.Type) *Page {
 		return ""
 	}
 	return &Page{codec: c, layout: layoutOf(base, t),
-		hasCache: fieldProblem(base, t, map[reflect.Type]bool{}, isCache) != ""}
+		hasCache:       fieldProblem(base, t, isCache) != "",
+		hasFormerNames: base == JSON && fieldProblem(base, t, formerName) != ""}
+}
+
+// baseFor returns the codec whose rules c applies to a t: CBOR, JSON, or nil if they are not known.
+func baseFor(c Codec, t reflect.Type) Codec {
+	if EncodesNatively(c, t) {
+		return nil
+	}
+	return Base(c)
 }
 
 // HasCache reports whether values have fields that are not stored, and that last as long as the activation.
@@ -41,10 +51,21 @@ func (p *Page) Decode(page []byte, ptr any) error {
 	if err != nil {
 		return err
 	}
-	if err := p.codec.Unmarshal(value, ptr); err != nil || a == nil {
+	if err := p.decodeValue(value, ptr); err != nil || a == nil {
 		return err
 	}
 	return a.apply(p.layout, reflect.ValueOf(ptr).Elem())
+}
+
+// decodeValue decodes the bytes of the codec.
+func (p *Page) decodeValue(value []byte, ptr any) error {
+	switch {
+	case p.isMessage && bytes.HasPrefix(value, longMarker): // no check has seen a second annotation
+		return errors.New("its annotation is malformed")
+	case p.isMessage && p.codec == JSON: // a message may lack the annotation that has a large integer
+		return jsonv2.Unmarshal(bytes.Clone(value), ptr, withExactNumbers(json.DefaultOptionsV1(), ptr))
+	}
+	return p.codec.Unmarshal(value, ptr)
 }
 
 // WithoutAnnotation returns a page as cluster version 1 stores it.
@@ -93,7 +114,7 @@ func (p *Page) encode(v reflect.Value) (e encoded, err error) {
 	if bytes.HasPrefix(e.value, p.marker()) {
 		return e, fmt.Errorf("its encoding begins with the reserved bytes %q", p.marker())
 	}
-	var n annotator
+	n := annotator{isMessage: p.isMessage}
 	if p.layout.codec == nil {
 		var s scanner
 		s.scan(p.layout, v)
@@ -130,10 +151,12 @@ func (p *Page) marshal(v reflect.Value) (b []byte, err error) {
 	return b, err
 }
 
+var errUndecodable = errors.New("could not be decoded again")
+
 func (p *Page) unmarshal(value []byte) (reflect.Value, error) {
 	ptr := reflect.New(p.layout.t)
-	if err := p.codec.Unmarshal(value, ptr.Interface()); err != nil {
-		return unchanged, fmt.Errorf("%s could not be decoded again: %w", p.layout.t, err)
+	if err := p.decodeValue(value, ptr.Interface()); err != nil {
+		return unchanged, fmt.Errorf("%s %w: %w", p.layout.t, errUndecodable, err)
 	}
 	return ptr.Elem(), nil
 }

@@ -2,11 +2,10 @@ package codec
 
 import (
 	"bytes"
-	"cmp"
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"strings"
-	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -25,6 +24,8 @@ const NegligibleBytes = 256 << 10
 type Size struct {
 	Bytes   int
 	Structs int // that are elements of slices
+
+	overfullArray reflect.Type // has more elements than fit, which the decoder skips
 }
 
 // Check returns an error if s exceeds maxBytes.
@@ -37,12 +38,12 @@ func (s Size) Check(maxBytes int) error {
 }
 
 // MeasureJSON returns the Size of a valid JSON text as a t, without decoding it.
-func MeasureJSON(text []byte, t reflect.Type) Size { return measure(jsonSyntax{}, text, t) }
+func MeasureJSON(text []byte, t reflect.Type) Size { return measure(JSON, text, t) }
 
-// checkJSONSize returns an error if a valid JSON text is too large to be decoded into v.
+// checkJSONSize returns an error if a JSON text is too large to be decoded into v. Decoding refuses a malformed one.
 func checkJSONSize(text []byte, v any) error {
 	t := reflect.TypeOf(v).Elem()
-	if len(text)*MaxValueBytes(t) <= MaxDecodedBytes {
+	if len(text)*MaxValueBytes(t) <= MaxDecodedBytes || !json.Valid(text) {
 		return nil
 	}
 	return MeasureJSON(text, t).Check(MaxDecodedBytes)
@@ -51,6 +52,15 @@ func checkJSONSize(text []byte, v any) error {
 // Measure returns the Size of an encoded message. It is zero if the message is malformed or encodes itself, and may
 // be zero in place of up to NegligibleBytes.
 func (m *Message) Measure(body []byte) Size {
+	header, value := CutAnnotation(body)
+	size := m.measureValue(value)
+	if header != nil {
+		size.Bytes += m.measureHeader(body, header)
+	}
+	return size
+}
+
+func (m *Message) measureValue(body []byte) Size {
 	if m.isProtobuf {
 		v := marshalSource(reflect.New(m.t).Interface()).(proto.Message)
 		return Size{Bytes: measureProtobuf(body, v.ProtoReflect().Descriptor(), protowire.DefaultRecursionLimit)}
@@ -58,7 +68,7 @@ func (m *Message) Measure(body []byte) Size {
 	if m.syntax == nil || len(body)*m.valueBytes <= NegligibleBytes || !m.syntax.isValid(body) {
 		return Size{}
 	}
-	return measure(m.syntax, body, m.t)
+	return measure(Base(m.codec), body, m.t)
 }
 
 // These are the sizes of Go's runtime.
@@ -69,42 +79,29 @@ const (
 	maxInlineSlot = 144 // larger entries are allocated one by one
 )
 
-var maxValueBytes sync.Map // of reflect.Type to int
+var maxValueBytes memo[reflect.Type, int]
 
 // MaxValueBytes bounds what one value of JSON or CBOR adds to the Size of a t. It is 0 unless t has slices, maps,
 // pointers or interfaces. Most texts are so short that this bound makes measuring them needless.
 func MaxValueBytes(t reflect.Type) int {
-	n, ok := maxValueBytes.Load(t)
-	if !ok {
-		const allocations = 3 // its room in a slice or map, the target of its pointer, and what that embeds
-		n = allocations * largestAllocation(t, map[reflect.Type]bool{timeType: true})
-		maxValueBytes.Store(t, n)
-	}
-	return n.(int)
+	const allocations = 3 // its room in a slice or map, the target of its pointer, and what that embeds
+	return maxValueBytes.get(t, func() int { return allocations * largestAllocation(t) })
 }
 
-func largestAllocation(t reflect.Type, seen map[reflect.Type]bool) (n int) {
-	if seen[t] {
-		return 0
-	}
-	seen[t] = true
-	switch t.Kind() {
-	case reflect.Interface:
-		return largestAllocation(typesInInterface[objectClass], seen)
-	case reflect.Struct:
-		for f := range t.Fields() {
-			n = max(n, largestAllocation(f.Type, seen))
+func largestAllocation(t reflect.Type) (n int) {
+	for _, t := range allTypesIn(t) {
+		switch t.Kind() {
+		case reflect.Interface:
+			n = max(n, headerBytes+entryBytes(typesInInterface[objectClass], true))
+		case reflect.Struct:
+			n = max(n, StructOf(JSON, t).EmbeddedBytes)
+		case reflect.Map:
+			n = max(n, headerBytes+entryBytes(t, true))
+		case reflect.Pointer, reflect.Slice:
+			n = max(n, int(t.Elem().Size()))
 		}
-		return max(n, fieldsOf(t).embeddedBytes)
-	case reflect.Map:
-		n = headerBytes + entryBytes(t, true)
-	case reflect.Pointer, reflect.Slice:
-		n = int(t.Elem().Size())
-	case reflect.Array:
-	default:
-		return 0
 	}
-	return max(n, largestAllocation(t.Elem(), seen))
+	return n
 }
 
 func entryBytes(mapType reflect.Type, isFirst bool) int {
@@ -134,12 +131,13 @@ func measureProtobuf(b []byte, d protoreflect.MessageDescriptor, depthLeft int) 
 
 // meter walks an encoded value and its Go type together.
 type meter struct {
+	codec Codec // CBOR or JSON
 	syntax
 	Size
 }
 
-func measure(s syntax, b []byte, t reflect.Type) Size {
-	m := meter{syntax: s}
+func measure(c Codec, b []byte, t reflect.Type) Size {
+	m := meter{codec: c, syntax: syntaxOf(c)}
 	m.addValue(b, t)
 	return m.Size
 }
@@ -147,7 +145,7 @@ func measure(s syntax, b []byte, t reflect.Type) Size {
 // addValue adds what the first value in b allocates as a t, and returns the bytes after it. t is nil if the
 // decoder skips the value.
 func (m *meter) addValue(b []byte, t reflect.Type) (rest []byte) {
-	for m.syntax == (cborSyntax{}) && b[0]&0xe0 == cborTag { // the decoder ignores those that it does not know
+	for m.codec == CBOR && b[0]&0xe0 == cborTag { // the decoder ignores those that it does not know
 		_, _, size := cborHead(b)
 		b = b[size:]
 	}
@@ -171,7 +169,7 @@ func (m *meter) addValue(b []byte, t reflect.Type) (rest []byte) {
 		m.Bytes += scalarBytes
 		t = typesInInterface[class]
 	case t.Kind() == reflect.Struct && class == objectClass:
-		m.Bytes += fieldsOf(t).embeddedBytes
+		m.Bytes += StructOf(m.codec, t).EmbeddedBytes
 	}
 	if class == scalarClass {
 		return rest
@@ -208,57 +206,32 @@ func (m *meter) addItem(t reflect.Type, key []byte, count int) reflect.Type {
 		if key[0] == cborText|cborIndefinite { // the name comes in chunks, which no encoder of ours writes
 			m.Bytes += MaxDecodedBytes + 1
 		}
-		return fieldsOf(t).find(m.name(key))
-	case kind == reflect.Struct: // the option toarray of CBOR
-		return fieldsOf(t).at(count - 1)
+		return m.fieldType(t, string(m.name(key)))
+	case kind == reflect.Struct && count <= len(StructOf(m.codec, t).Fields): // the option toarray of CBOR
+		return StructOf(m.codec, t).Fields[count-1].Type
+	case kind == reflect.Array && count > t.Len() && !decodesItself(t):
+		m.overfullArray = t
 	}
 	return elemTypeOf(t)
 }
 
-// structFields has the types of a struct's fields, by all names that a codec may use for them.
-type structFields struct {
-	byName, byFoldedName map[string]reflect.Type
-	inOrder              []reflect.Type
-	embeddedBytes        int // of the structs that it embeds by pointers
-}
-
-var structFieldsCache sync.Map // of reflect.Type to *structFields
-
-func fieldsOf(t reflect.Type) *structFields {
-	if cached, ok := structFieldsCache.Load(t); ok {
-		return cached.(*structFields)
+// fieldType returns the type of the field of t that a name may fill, or nil.
+func (m *meter) fieldType(t reflect.Type, name string) reflect.Type {
+	s := StructOf(m.codec, t)
+	if f := s.Find(name); f != nil {
+		return f.Type
 	}
-	all := &structFields{byName: map[string]reflect.Type{}, byFoldedName: map[string]reflect.Type{}}
-	for _, f := range reflect.VisibleFields(t) {
-		if f.Anonymous && f.Type.Kind() == reflect.Pointer {
-			all.embeddedBytes += int(f.Type.Elem().Size())
-		}
-		if f.IsExported() && !f.Anonymous && tagOf(CBOR, f) != "-" {
-			all.inOrder = append(all.inOrder, f.Type)
-		}
-		all.byFoldedName[foldName(f.Name)] = f.Type
-		for _, c := range []Codec{JSON, CBOR} {
-			name, _, _ := strings.Cut(tagOf(c, f), ",")
-			all.byName[cmp.Or(name, f.Name)] = f.Type
-			all.byFoldedName[foldName(name)] = f.Type
+	for _, f := range s.Fields {
+		if strings.EqualFold(f.GoName, name) { // as in the JSON of Protobuf
+			return f.Type
 		}
 	}
-	structFieldsCache.Store(t, all)
-	return all
+	return nil
 }
 
-func foldName(name string) string { return strings.ToUpper(strings.ToLower(name)) }
-
-func (s *structFields) find(name []byte) reflect.Type {
-	if t := s.byName[string(name)]; t != nil {
-		return t
-	}
-	return s.byFoldedName[foldName(string(name))]
-}
-
-func (s *structFields) at(i int) reflect.Type {
-	if i < len(s.inOrder) {
-		return s.inOrder[i]
+func elemTypeOf(t reflect.Type) reflect.Type {
+	if t.Kind() == reflect.Map || t.Kind() == reflect.Slice || t.Kind() == reflect.Array {
+		return t.Elem()
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package codec
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/json"
 	"slices"
 	"strconv"
@@ -171,17 +170,8 @@ func (cborSyntax) join(class valueClass, items [][]byte) []byte {
 		major = cborMap
 		n /= 2
 	}
-	var head []byte
-	switch {
-	case n < cborOneByte:
-		head = []byte{major | byte(n)}
-	case n < 1<<8:
-		head = []byte{major | cborOneByte, byte(n)}
-	case n < 1<<16:
-		head = binary.BigEndian.AppendUint16([]byte{major | (cborOneByte + 1)}, uint16(n))
-	default:
-		head = binary.BigEndian.AppendUint32([]byte{major | (cborOneByte + 2)}, uint32(n))
-	}
+	head, _ := cborEncoder.Marshal(uint64(n)) // an unsigned integer is a head with the major type 0
+	head[0] |= major
 	return slices.Concat(append([][]byte{head}, items...)...)
 }
 

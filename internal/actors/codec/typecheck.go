@@ -6,14 +6,14 @@ import (
 	"encoding/json"
 	jsonv2 "encoding/json/v2"
 	"fmt"
-	"maps"
 	"math/big"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/fxamacker/cbor/v2"
 	"google.golang.org/protobuf/proto"
+
+	"chainmail/internal/actors/schema"
 )
 
 // implements reports whether a type, or a pointer to it, implements one of the given interfaces. The methods
@@ -40,6 +40,12 @@ func encodesItself(c Codec, t reflect.Type) bool {
 			reflect.TypeFor[encoding.TextMarshaler]())
 	}
 	return writesBinary(t) || implements(t, reflect.TypeFor[cbor.Marshaler]())
+}
+
+// decodesItself reports whether JSON leaves the decoding of a type to its methods.
+func decodesItself(t reflect.Type) bool {
+	return implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[jsonv2.UnmarshalerFrom](),
+		reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
 // HasOwnEncoding reports whether a type both encodes and decodes itself with CBOR or JSON.
@@ -98,6 +104,8 @@ func encodingProblem(c Codec, t reflect.Type, enclosing []reflect.Type) string {
 	switch {
 	case slices.Contains(enclosing, t): // a recursive type, which a caller is checking already
 		return ""
+	case ambiguousType(c, t) != "":
+		return ambiguousType(c, t)
 	case HasOwnEncoding(c, t): // its methods are trusted, unless they are an embedded field's
 		return shadowedFields(c, t, HasOwnEncoding)
 	case c == JSON && encodesItself(c, t):
@@ -150,57 +158,25 @@ func structProblem(c Codec, t reflect.Type, enclosing []reflect.Type) string {
 		}
 		return fmt.Sprintf("%s has no exported fields, so nothing of it would be encoded%s", t, hint)
 	}
-	if _, duplicate := EncodedFields(c, t); duplicate != "" {
+	if duplicate := StructOf(c, t).Duplicate; duplicate != "" {
 		return fmt.Sprintf("two fields of %s are encoded as %q, so one would be lost; give one another name",
 			t, duplicate)
 	}
 	return ""
 }
 
-// EncodedFields returns the types of a struct's fields by their encoded names. As in Go, a field
-// shadows those that are embedded more deeply. duplicate is a name shared by two fields at any
-// depth, or "". A codec would drop one or both of those fields.
-func EncodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, duplicate string) {
-	fields = map[string]reflect.Type{}
-	seen := map[reflect.Type]bool{}
-	// The walk is breadth-first, so a field gets its name before those that it shadows.
-	for level := []reflect.Type{t}; len(level) > 0; {
-		var deeper []reflect.Type
-		names := map[string]reflect.Type{}
-		for _, in := range level {
-			seen[in] = true
-			for f := range in.Fields() {
-				tagged, _, _ := strings.Cut(tagOf(c, f), ",")
-				inner := deref(f.Type)
-				name := cmp.Or(tagged, f.Name)
-				isFlattened := tagged == "" && f.Anonymous && inner.Kind() == reflect.Struct
-				switch {
-				case !isEncoded(c, f):
-				case isFlattened: // the codec treats its fields as those of t
-					if !seen[inner] { // a struct may embed a pointer to itself
-						deeper = append(deeper, inner)
-					}
-				case names[name] != nil || fields[name] != nil:
-					duplicate = cmp.Or(duplicate, name)
-				case f.IsExported():
-					names[name] = f.Type
-				}
-			}
-		}
-		maps.Copy(fields, names)
-		level = deeper
+// encoderOf returns the rules for the tags of c, which is CBOR or JSON.
+func encoderOf(c Codec) schema.Encoder {
+	if c == JSON {
+		return schema.JSONEncoder
 	}
-	return fields, duplicate
+	return schema.CBOREncoder
 }
 
-// tagOf returns the struct tag that codec c uses for f. CBOR falls back to the `json` tag only if
-// there is no `cbor` tag; a `cbor` tag without a name still takes precedence.
-func tagOf(c Codec, f reflect.StructField) string {
-	if c == JSON {
-		return f.Tag.Get("json")
-	}
-	return cmp.Or(f.Tag.Get("cbor"), f.Tag.Get("json"))
-}
+// StructOf returns the fields that c, which is CBOR or JSON, encodes of the struct t.
+func StructOf(c Codec, t reflect.Type) *schema.Struct { return encoderOf(c).StructOf(t) }
+
+func tagOf(c Codec, f reflect.StructField) schema.Tag { return encoderOf(c).TagOf(f) }
 
 // shadowedFields returns an error text if the struct t gets its marshaling methods from an embedded
 // field and has other exported fields, which would be lost. Otherwise it returns "".
@@ -220,7 +196,7 @@ func shadowedFields(c Codec, t reflect.Type, hasMethods func(Codec, reflect.Type
 
 // isEncoded reports whether the codec c includes a struct field when it encodes the struct.
 func isEncoded(c Codec, f reflect.StructField) bool {
-	return (f.IsExported() || f.Anonymous) && tagOf(c, f) != "-"
+	return (f.IsExported() || f.Anonymous) && !tagOf(c, f).IsIgnored
 }
 
 // Problem returns why t cannot be encoded with codec, or "" if it can. Types are not checked
@@ -236,5 +212,5 @@ func Problem(codec Codec, t reflect.Type) string {
 	case isBinaryCodec(codec) && writesBinary(target) != readsBinary(target):
 		return fmt.Sprintf("%s has only one of MarshalBinary and UnmarshalBinary; both are needed", target)
 	}
-	return cmp.Or(encodingProblem(c, t, nil), lostField(c, t))
+	return cmp.Or(fieldProblem(c, t, tagProblem), encodingProblem(c, t, nil), lostField(c, t))
 }

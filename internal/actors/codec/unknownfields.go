@@ -2,17 +2,17 @@ package codec
 
 import (
 	"bytes"
-	"encoding/json"
+	"cmp"
+	"maps"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
-
-	"github.com/fxamacker/cbor/v2"
 )
 
 // A newer version of the application may have written pages with fields that this version does not
-// know. When this version rewrites such a page, it preserves those fields: in structs, in nested
-// structs, and in structs that are map values under the same key. Protobuf does this by itself.
+// know. When this version rewrites such a page, it preserves those fields and their annotations: in structs,
+// in nested structs, and in structs that are map values under the same key. Protobuf does this by itself.
 //
 // Elements of slices and arrays have no keys, so they are matched by their known fields. An
 // element keeps its unknown fields, even at another position, if its known fields are unchanged
@@ -22,252 +22,243 @@ import (
 // Merger preserves struct fields that only a newer program knows when this one rewrites a
 // value. It copies them from the old encoding of the value to the new one.
 type Merger struct {
-	codec Codec // CBOR or JSON
-	// These split an encoded struct, map or list into raw parts, and join the parts again.
-	split func(b []byte, parts any) error
-	join  func(parts any) ([]byte, error)
-}
-
-var (
-	cborMerger = &Merger{CBOR, uniqueKeysDecoder.Unmarshal, cborEncoder.Marshal}
-	jsonMerger = &Merger{JSON, json.Unmarshal, json.Marshal}
-)
-
-// rawKey is an undecoded field name or map key, by which the parts of two encodings are matched.
-// With CBOR, it is the encoding of a key of any type.
-type rawKey string
-
-func (k rawKey) MarshalCBOR() ([]byte, error) { return []byte(k), nil }
-func (k *rawKey) UnmarshalCBOR(b []byte) error {
-	*k = rawKey(b)
-	return nil
-}
-
-// rawValue is an encoded value, like json.RawMessage and cbor.RawMessage.
-type rawValue []byte
-
-func (v rawValue) MarshalCBOR() ([]byte, error) { return v, nil }
-func (v rawValue) MarshalJSON() ([]byte, error) { return v, nil }
-func (v *rawValue) UnmarshalCBOR(b []byte) error {
-	*v = bytes.Clone(b)
-	return nil
-}
-
-func (v *rawValue) UnmarshalJSON(b []byte) error {
-	*v = bytes.Clone(b)
-	return nil
-}
-
-// uniqueKeysDecoder splits CBOR values into parts for preserving unknown fields. It refuses a map
-// in which a key occurs twice, as NaN may, because its entries could not be matched with those of
-// another map.
-var uniqueKeysDecoder = func() cbor.DecMode {
-	options := cborOptions
-	options.DupMapKey = cbor.DupMapKeyEnforcedAPF
-	mode, _ := options.DecMode()
-	return mode
-}()
-
-// fields splits an encoded struct or map into its encoded values, by field name or key. It returns
-// nil if b is neither.
-func (f *Merger) fields(b []byte) (m map[rawKey]rawValue) {
-	if f.split(b, &m) != nil {
-		return nil
-	}
-	return m
-}
-
-// key converts the name of a struct field into the form in which the codec stores it, for looking
-// the field up in a split encoding.
-func (f *Merger) key(name string) rawKey {
-	if f.codec == JSON {
-		return rawKey(name)
-	}
-	b, _ := cborEncoder.Marshal(name)
-	return rawKey(b)
-}
-
-// rejoin encodes a struct, map or list from its encoded elements, parts, which now include the
-// fields that only a newer program knows. Unless changed is set, it returns the old encoding b and false.
-func (f *Merger) rejoin(parts any, changed bool, b []byte) ([]byte, bool) {
-	if !changed {
-		return b, false
-	}
-	out, _ := f.join(parts) // cannot fail, because the parts were decoded before
-	return out, out != nil
+	codec  Codec // CBOR or JSON
+	syntax syntax
+	// copiesOnlyAnnotations is set for an old value without unknown fields. Those that were omitted as empty may
+	// still have annotations.
+	copiesOnlyAnnotations bool
 }
 
 // MergerOf returns the merger that preserves unknown struct fields when a value of type t is
 // rewritten, or nil if the type or the codec needs none.
 func MergerOf(c Codec, t reflect.Type) *Merger {
-	switch in := Base(c); {
-	case in == nil || EncodesNatively(c, t) || !hasFields(in, t, nil):
+	base := baseFor(c, t)
+	if base == nil || !slices.ContainsFunc(encodedTypesIn(base, t), func(t reflect.Type) bool {
+		return t.Kind() == reflect.Struct && !HasOwnEncoding(base, t)
+	}) {
 		return nil
-	case in == JSON:
-		return jsonMerger
 	}
-	return cborMerger
+	return &Merger{codec: base, syntax: syntaxOf(base)}
 }
 
-// hasFields reports whether a type is a struct, or contains structs where unknown fields can be
-// kept.
-func hasFields(c Codec, t reflect.Type, enclosing []reflect.Type) bool {
-	switch {
-	case HasOwnEncoding(c, t):
-		return false
-	case slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Map, reflect.Slice, reflect.Array}, t.Kind()):
-		return len(enclosing) < 8 && hasFields(c, t.Elem(), append(enclosing, t))
-	}
-	return t.Kind() == reflect.Struct
+// annotated is an encoded value with its annotation, which may be nil.
+type annotated struct {
+	annotation *annotation
+	value      []byte
 }
 
-// KeepUnknown returns b, the new encoding of a value of type t, with the unknown fields of its previous
-// encoding old added.
-func (f *Merger) KeepUnknown(t reflect.Type, old, b []byte) []byte {
-	if f == nil || old == nil {
-		return b
+// KeepUnknown returns page with the fields of its predecessor old that only a newer program knows, and with
+// their annotations. m is the result of MergerOf for the type of p, or nil.
+func (p *Page) KeepUnknown(m *Merger, old, page []byte) []byte {
+	oldAnnotation, before, err := p.split(old)
+	if m == nil || err != nil {
+		return page
 	}
-	if reencoded, ok := f.reencode(t, old); !ok || bytes.Equal(reencoded, old) {
-		return b // old has no unknown fields
+	known, ok := m.reencode(p.layout.t, before)
+	if !ok {
+		return page
 	}
-	if merged, changed := f.merge(t, old, b); changed {
-		return merged
-	}
-	return b
+	a, value, _ := p.split(page) // this program has encoded it
+	forPage := *m
+	forPage.copiesOnlyAnnotations = bytes.Equal(known, before)
+	merged := forPage.merge(p.layout.t, annotated{oldAnnotation, before}, annotated{a, value})
+	return withPrefix(p.header(merged.annotation), merged.value)
 }
 
 // reencode decodes a value and encodes it again, which drops unknown fields.
-func (f *Merger) reencode(t reflect.Type, old []byte) ([]byte, bool) {
+func (m *Merger) reencode(t reflect.Type, old []byte) ([]byte, bool) {
 	v := reflect.New(t)
-	if err := f.codec.Unmarshal(old, v.Interface()); err != nil {
+	if err := m.codec.Unmarshal(old, v.Interface()); err != nil || !m.syntax.isValid(old) {
 		return nil, false
 	}
-	b, err := f.codec.Marshal(v.Interface())
+	b, err := m.codec.Marshal(v.Interface())
 	return b, err == nil
 }
 
-// merge returns b with the unknown fields of old, and reports whether it has added any. Both encode
-// a value of type t.
-func (f *Merger) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
+// merge returns now with the unknown fields of old. Both are values of type t.
+func (m *Merger) merge(t reflect.Type, old, now annotated) annotated {
+	if m.copiesOnlyAnnotations && old.annotation == nil {
+		return now
+	}
+	switch t = m.splitType(t); t.Kind() {
+	case reflect.Struct, reflect.Map:
+		return m.mergeObject(t, old, now)
+	case reflect.Slice, reflect.Array:
+		return m.mergeList(t.Elem(), old, now)
+	}
+	return now
+}
+
+// splitType returns the type whose parts the encoding of a t has. For a type that encodes itself, that is
+// a string, which has none.
+func (m *Merger) splitType(t reflect.Type) reflect.Type {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	switch {
-	case HasOwnEncoding(f.codec, t):
-	case t.Kind() == reflect.Struct:
-		return f.mergeStruct(t, old, b)
-	case t.Kind() == reflect.Map:
-		return f.mergeMap(t.Elem(), old, b)
-	case t.Kind() == reflect.Slice, t.Kind() == reflect.Array:
-		return f.mergeList(t.Elem(), old, b)
+	if l := layoutOf(m.codec, t); l.kind == kindTime || l.kind == kindOpaque && HasOwnEncoding(m.codec, t) {
+		return reflect.TypeFor[string]()
 	}
-	return b, false
+	return t
 }
 
-// mergeStruct restores the unknown fields of a struct, and those inside its known fields.
-func (f *Merger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
-	reencoded, ok := f.reencode(t, old)
-	before := f.fields(old)
-	after := f.fields(b)
-	known := f.fields(reencoded)
-	if !ok || before == nil || after == nil || known == nil { // null, or not encoded by field name
-		return b, false
-	}
-	changed := false
-	for name, data := range before {
-		// A known field that b lacks was cleared by the handler, and must not come back.
-		if !f.has(after, name) && !f.has(known, name) {
-			after[name] = data
-			changed = true
-		}
-	}
-	inside, _ := EncodedFields(f.codec, t)
-	for field, t := range inside {
-		name := f.key(field)
-		if before[name] == nil || after[name] == nil { // nothing to take from, or to add to
-			continue
-		}
-		if part, hasAdded := f.merge(t, before[name], after[name]); hasAdded {
-			after[name] = part
-			changed = true
-		}
-	}
-	return f.rejoin(after, changed, b)
+// member is a field of an encoded struct, or an entry of an encoded map.
+type member struct {
+	key, value []byte
+	t          reflect.Type // nil for an unknown field
 }
 
-// mergeMap restores the unknown fields of a map's values, for the keys that are in both the old
-// and the new encoding. Keys with a different encoding are different keys.
-func (f *Merger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) {
-	before := f.fields(old)
-	after := f.fields(b)
-	changed := false
-	for key, data := range after {
-		if before[key] == nil {
-			continue
+// members splits the encoding of the struct or map t, by the names that an annotation has for its parts. It returns nil
+// if b is no object, or if a key occurs twice, as NaN may, because its entries could not be matched with others.
+func (m *Merger) members(t reflect.Type, b []byte) map[string]member {
+	class, items := split(m.syntax, b)
+	all := make(map[string]member, len(items)/2)
+	for i := 0; class == objectClass && i < len(items); i += 2 {
+		name := string(items[i])
+		if t.Kind() == reflect.Struct || m.codec == JSON {
+			name = string(m.syntax.name(items[i]))
 		}
-		if part, hasAdded := f.merge(elem, before[key], data); hasAdded {
-			after[key] = part
-			changed = true
+		name, inner := m.partOf(t, name)
+		all[name] = member{items[i], items[i+1], inner}
+	}
+	if class != objectClass || 2*len(all) < len(items) {
+		return nil
+	}
+	return all
+}
+
+// partOf returns the name and the type of the part of a struct or map into which the codec decodes a name.
+func (m *Merger) partOf(t reflect.Type, name string) (string, reflect.Type) {
+	if t.Kind() == reflect.Map {
+		return name, t.Elem()
+	}
+	if f := StructOf(m.codec, t).Find(name); f != nil && (f.Name == name || m.codec == JSON) { // CBOR minds the case
+		return f.Name, f.Type
+	}
+	return name, nil
+}
+
+// mergeObject restores the unknown fields of a struct, and those inside the fields or entries that both values have.
+func (m *Merger) mergeObject(t reflect.Type, old, now annotated) annotated {
+	before, after := m.members(t, old.value), m.members(t, now.value)
+	if before == nil || after == nil {
+		return now
+	}
+	isChanged := false
+	for name, was := range before {
+		is, isKept := after[name]
+		switch {
+		case was.t == nil:
+			after[name] = was
+			isChanged = true
+		case isKept: // otherwise the handler has cleared it, and it must not come back
+			part := m.merge(was.t, annotated{old.annotation.part(name), was.value}, annotated{now.annotation.part(name), is.value})
+			now.annotation = now.annotation.withPart(name, part.annotation)
+			after[name] = member{is.key, part.value, is.t}
+			isChanged = isChanged || !bytes.Equal(part.value, is.value)
 		}
 	}
-	return f.rejoin(after, changed, b)
+	for name, part := range old.annotation.orEmpty().Parts {
+		// The parts of an opaque type have Go names, so they would look unknown.
+		if _, inner := m.partOf(t, name); inner == nil && !strings.HasPrefix(name, embeddedPrefix) && !isOpaque(m.codec, t) {
+			now.annotation = now.annotation.withPart(name, part)
+		}
+	}
+	if isChanged {
+		var items [][]byte
+		for _, x := range slices.SortedFunc(maps.Values(after), func(a, b member) int { return bytes.Compare(a.key, b.key) }) {
+			items = append(items, x.key, x.value)
+		}
+		now.value = m.syntax.join(objectClass, items)
+	}
+	return now
 }
 
 // mergeList restores the unknown fields of list elements. It matches old and new elements by their
 // known fields. A group of elements with equal known fields is restored if it occupies the same
 // positions as before. Otherwise all its old elements must have the same unknown fields, and the
 // group must not have grown, because some of its elements would then be new.
-func (f *Merger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
-	var before, after []rawValue
-	if f.split(old, &before) != nil || f.split(b, &after) != nil {
-		return b, false
+func (m *Merger) mergeList(elem reflect.Type, old, now annotated) annotated {
+	oldClass, before := split(m.syntax, old.value)
+	class, after := split(m.syntax, now.value)
+	if oldClass != listClass || class != listClass {
+		return now
 	}
-	type group struct{ before, after []int } // positions of the elements with the same known fields
-	groups := map[string]*group{}
-	for i, data := range before {
-		reencoded, ok := f.reencode(elem, data)
-		if !ok {
-			return b, false
+	oldPositions, positions := map[string][]int{}, map[string][]int{} // by the known fields of the elements
+	for i, known := range before {
+		if !m.copiesOnlyAnnotations {
+			known, _ = m.reencode(elem, known) // nil matches no element
 		}
-		if groups[string(reencoded)] == nil {
-			groups[string(reencoded)] = &group{}
-		}
-		g := groups[string(reencoded)]
-		g.before = append(g.before, i)
+		oldPositions[string(known)] = append(oldPositions[string(known)], i)
 	}
-	for i, data := range after {
-		// This program has encoded the new elements, so they have only known fields.
-		if g := groups[string(data)]; g != nil {
-			g.after = append(g.after, i)
-		}
+	for i, known := range after { // this program has encoded them
+		positions[string(known)] = append(positions[string(known)], i)
 	}
-	changed := false
-	for _, g := range groups {
-		differsFromFirst := func(i int) bool { return !bytes.Equal(before[i], before[g.before[0]]) }
-		isInPlace := slices.Equal(g.before, g.after)
-		isAmbiguous := slices.ContainsFunc(g.before, differsFromFirst) || len(g.after) > len(g.before)
-		if !isInPlace && isAmbiguous { // an element could get the fields of another one
+	for known, to := range positions {
+		from := oldPositions[known]
+		differsFromFirst := func(i int) bool { return !bytes.Equal(before[i], before[from[0]]) }
+		isAmbiguous := len(to) > len(from) || slices.ContainsFunc(from, differsFromFirst)
+		if isAmbiguous && !slices.Equal(from, to) { // an element could get the fields of another one
 			continue
 		}
-		for k, i := range g.after {
-			from := before[g.before[k]]
-			changed = changed || !bytes.Equal(after[i], from)
-			after[i] = from
+		for k, i := range to {
+			name := strconv.Itoa(i)
+			was := annotated{old.annotation.part(strconv.Itoa(from[k])), before[from[k]]}
+			now.annotation = now.annotation.withPart(name, m.merge(elem, was, annotated{now.annotation.part(name), after[i]}).annotation)
+			after[i] = was.value
 		}
 	}
-	return f.rejoin(after, changed, b)
+	now.value = m.syntax.join(listClass, after)
+	return now
 }
 
-// has reports whether the split encoding m of a struct has the named field. JSON compares the
-// names of fields without regard to case.
-func (f *Merger) has(m map[rawKey]rawValue, name rawKey) bool {
-	if _, ok := m[name]; ok || f.codec != JSON {
-		return ok
+// DroppedField returns the path of a set field that only a newer program knows, and that page has lost
+// together with a changed element of a list. It returns "" if there is none. page is the result of
+// KeepUnknown for old and m, which must not be nil.
+func (p *Page) DroppedField(m *Merger, old, page []byte) string {
+	_, before, err := p.split(old)
+	if err != nil || !m.syntax.isValid(before) {
+		return ""
 	}
-	for n := range m {
-		if strings.EqualFold(string(n), string(name)) {
-			return true
+	_, after, _ := p.split(page) // this program has encoded it
+	return m.dropped(p.layout.t, before, after)
+}
+
+// dropped is DroppedField for two encodings of a value of type t.
+func (m *Merger) dropped(t reflect.Type, old, b []byte) (path string) {
+	if t == nil || old == nil || bytes.Equal(old, b) {
+		return ""
+	}
+	switch t = m.splitType(t); t.Kind() {
+	case reflect.Struct, reflect.Map:
+		before := m.members(t, old)
+		for name, is := range m.members(t, b) {
+			path = cmp.Or(path, m.dropped(is.t, before[name].value, is.value))
+		}
+	case reflect.Slice, reflect.Array:
+		return m.droppedInList(t.Elem(), old, b)
+	}
+	return path
+}
+
+// droppedInList looks at the elements that are gone. If no other element has appeared, they were removed.
+// Otherwise any of them may have been changed.
+func (m *Merger) droppedInList(elem reflect.Type, old, b []byte) (path string) {
+	_, before := split(m.syntax, old)
+	_, after := split(m.syntax, b)
+	gone := map[string]int{} // how many elements with this encoding
+	for _, data := range before {
+		gone[string(data)]++
+	}
+	hasNew := false
+	for _, data := range after {
+		gone[string(data)]--
+		hasNew = hasNew || gone[string(data)] < 0
+	}
+	fields := NewMessage(m.codec, elem)
+	for _, data := range before {
+		if hasNew && gone[string(data)] > 0 {
+			path = cmp.Or(path, fields.Dropped(data, nil, nil))
 		}
 	}
-	return false
+	return path
 }

@@ -176,7 +176,7 @@ func FuzzCodecs(f *testing.F) {
 					t.Errorf("%s: %x is written again as %x", name, b, b2)
 				}
 				typ := reflect.TypeFor[oldAddress]()
-				kept := codec.MergerOf(c, typ).KeepUnknown(typ, data, b)
+				kept := codec.PageOf(c, typ).KeepUnknown(codec.MergerOf(c, typ), data, b)
 				if err := c.Unmarshal(kept, &again); err != nil {
 					t.Errorf("%s: with what is unknown it is %q, which cannot be read: %v", name, kept, err)
 				}

@@ -126,12 +126,11 @@ func (s *shape) addValue(path string, t reflect.Type, enclosing []reflect.Type) 
 	enclosing = append(enclosing, t)
 	switch {
 	case kind == membership.KindStruct:
-		fields, _ := codec.EncodedFields(base, t)
 		if path != "" {
 			path += "."
 		}
-		for name, field := range fields {
-			s.addValue(path+name, field, enclosing)
+		for _, f := range codec.StructOf(base, t).Fields {
+			s.addValue(path+f.Name, f.Type, enclosing)
 		}
 	case kind == membership.KindList || t.Kind() == reflect.Map && !codec.HasOwnEncoding(base, t):
 		s.addValue(path+"[]", t.Elem(), enclosing)

@@ -12,6 +12,7 @@ import (
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/codec"
+	"chainmail/internal/actors/schema"
 )
 
 // field describes a persisted field of an actor's state struct. It has one page, or several if it
@@ -66,6 +67,9 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 				return err
 			}
 			continue
+		}
+		if why := schema.TagProblem(f); why != "" {
+			return fmt.Errorf("field %s of %s %s", f.Name, t, why)
 		}
 		if !hasTag {
 			tag = f.Name
@@ -139,14 +143,14 @@ func checkUnexported(t reflect.Type, f reflect.StructField) error {
 // jsonName returns the name under which a state field is shown as JSON, or "" if its tag hides it.
 // page is the name to use if the tag has none. parent is the field that contains f.
 func jsonName(f reflect.StructField, page string, parent field) string {
-	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+	tag := schema.JSONEncoder.TagOf(f)
 	switch isNested := parent.name != ""; {
-	case f.Tag.Get("json") == "-" || isNested && parent.jsonName == "":
+	case tag.IsIgnored || isNested && parent.jsonName == "":
 		return ""
 	case isNested:
-		return parent.jsonName + "." + cmp.Or(name, page)
+		return parent.jsonName + "." + cmp.Or(tag.Name, page)
 	}
-	return cmp.Or(name, page)
+	return cmp.Or(tag.Name, page)
 }
 
 var containerType = reflect.TypeFor[anyContainer]()

@@ -310,7 +310,7 @@ func TestUnknownInMapsOfAnyKeys(t *testing.T) {
 	old, _ := actor.CBOR.Marshal(map[float64]newItem{math.NaN(): {1, 1, "x"}, 1: {2, 2, "y"}})
 	b, _ := actor.CBOR.Marshal(map[float64]oldItem{math.NaN(): {1, 2}, math.NaN(): {1, 3}})
 	typ := reflect.TypeFor[map[float64]oldItem]()
-	if kept := codec.MergerOf(actor.CBOR, typ).KeepUnknown(typ, old, b); !bytes.Equal(kept, b) {
+	if kept := codec.PageOf(actor.CBOR, typ).KeepUnknown(codec.MergerOf(actor.CBOR, typ), old, b); !bytes.Equal(kept, b) {
 		t.Errorf("one NaN became two, and they have %q", kept)
 	}
 }

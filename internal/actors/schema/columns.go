@@ -27,13 +27,13 @@ func ColumnsOf(t reflect.Type) (columns []Column) {
 	if t.Kind() != reflect.Struct || customSchema(t) != nil {
 		return nil
 	}
-	for _, f := range fieldsOf(t) {
+	for _, f := range JSONEncoder.StructOf(t).Fields {
 		kind, mayBeNull := kindOf(f.Type)
-		c := Column{Name: f.name, Kind: kind, IsNullable: mayBeNull && !f.omitted}
+		c := Column{Name: f.Name, Kind: kind, IsNullable: mayBeNull && !f.Tag.IsOmissible()}
 		switch {
-		case c.IsNullable && isBehindPointer(t, f.Index): // an empty cell cannot be both null and absent
-			c = Column{Name: f.name, Kind: JSON}
-		case f.quoted && kind != JSON && kind != Time:
+		case c.IsNullable && f.isBehindPointer: // an empty cell cannot be both null and absent
+			c = Column{Name: f.Name, Kind: JSON}
+		case f.isQuoted() && kind != JSON:
 			c.Kind = Text
 		}
 		columns = append(columns, c)

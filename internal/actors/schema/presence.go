@@ -29,9 +29,7 @@ func CheckPresent(text []byte, t reflect.Type) error {
 }
 
 func hasNoFields(t reflect.Type) bool {
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
+	t = deref(t)
 	if t.Kind() != reflect.Struct {
 		return false
 	}

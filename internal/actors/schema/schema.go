@@ -1,11 +1,12 @@
 // Package schema describes the JSON form of Go types, as package encoding/json reads and writes it:
-// as JSON Schema for programs, and on one line for people.
+// as JSON Schema for programs, and on one line for people. It also parses the tags of fields, for JSON and CBOR.
 package schema
 
 import (
-	"bytes"
+	"cmp"
 	"encoding"
 	"encoding/json"
+	"encoding/json/jsontext"
 	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
@@ -65,21 +66,13 @@ type Property struct {
 	Schema *Schema
 }
 
-// MarshalJSON writes the properties as an object, in their order.
-func (p Properties) MarshalJSON() ([]byte, error) {
-	var parts [][]byte
+// MarshalJSONTo writes the properties as an object, in their order.
+func (p Properties) MarshalJSONTo(e *jsontext.Encoder) error {
+	err := e.WriteToken(jsontext.BeginObject)
 	for _, x := range p {
-		name, err := json.Marshal(x.Name)
-		if err != nil {
-			return nil, err
-		}
-		value, err := json.Marshal(x.Schema)
-		if err != nil {
-			return nil, err
-		}
-		parts = append(parts, slices.Concat(name, []byte(":"), value))
+		err = cmp.Or(err, e.WriteToken(jsontext.String(x.Name)), jsonv2.MarshalEncode(e, x.Schema))
 	}
-	return slices.Concat([]byte("{"), bytes.Join(parts, []byte(",")), []byte("}")), nil
+	return cmp.Or(err, e.WriteToken(jsontext.EndObject))
 }
 
 const defs = "#/$defs/"
@@ -152,16 +145,16 @@ func plain(t reflect.Type, of func(reflect.Type) *Schema) *Schema {
 		return &Schema{Type: "object", Others: of(t.Elem())}
 	case reflect.Struct:
 		s := &Schema{Type: "object"}
-		for _, f := range fieldsOf(t) {
+		for _, f := range JSONEncoder.StructOf(t).Fields {
 			x := of(f.Type)
-			if f.quoted {
-				x = &Schema{Type: "string"}
+			if f.isQuoted() {
+				x = &Schema{Type: "string", null: x.null}
 			}
 			// With omitempty or omitzero, a nil value is left out and not written as null.
-			x.null = x.null && !f.omitted
-			s.Properties = append(s.Properties, Property{f.name, x})
-			if !f.omitted && !isBehindPointer(t, f.Index) {
-				s.Required = append(s.Required, f.name)
+			x.null = x.null && !f.Tag.IsOmissible()
+			s.Properties = append(s.Properties, Property{f.Name, x})
+			if !f.Tag.IsOmissible() && !f.isBehindPointer {
+				s.Required = append(s.Required, f.Name)
 			}
 		}
 		return s
@@ -186,66 +179,17 @@ func customSchema(t reflect.Type) *Schema {
 		return &Schema{Type: "object", Description: "protobuf message " + t.String()}
 	case is(reflect.TypeFor[json.Marshaler]()), is(reflect.TypeFor[jsonv2.MarshalerTo]()):
 		return &Schema{Description: "JSON of " + t.String()}
-	case is(reflect.TypeFor[encoding.TextMarshaler]()):
+	case is(reflect.TypeFor[encoding.TextMarshaler]()), is(reflect.TypeFor[encoding.TextAppender]()):
 		return &Schema{Type: "string"}
 	}
 	return nil
 }
 
-// field is a field of a struct with its name in JSON.
-type field struct {
-	reflect.StructField
-	name    string
-	quoted  bool // a number or bool, written as a string
-	omitted bool // tagged omitempty or omitzero
-}
-
-// fieldsOf returns the fields that encoding/json writes, including those of embedded structs.
-func fieldsOf(t reflect.Type) (out []field) {
-	for _, f := range reflect.VisibleFields(t) {
-		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-		switch {
-		case f.Tag.Get("json") == "-" || isInNamedEmbedding(t, f.Index):
-			continue
-		case f.Anonymous && name == "" && (f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer):
-			continue // its fields follow
-		case !f.IsExported():
-			continue
-		case name == "":
-			name = f.Name
-		}
-		all := strings.Split(options, ",")
-		x := field{f, name, slices.Contains(all, "string"), slices.Contains(all, "omitempty") || slices.Contains(all, "omitzero")}
-		same := slices.IndexFunc(out, func(o field) bool { return o.name == name })
-		switch {
-		case same < 0:
-			out = append(out, x)
-		case len(f.Index) < len(out[same].Index): // the shallower field wins
-			out[same] = x
-		}
-	}
-	return out
-}
-
-// isInNamedEmbedding reports whether the field at index belongs to an embedded struct whose JSON
-// tag has a name or is "-". encoding/json does not promote such fields.
-func isInNamedEmbedding(t reflect.Type, index []int) bool {
-	for i := 1; i < len(index); i++ {
-		if name, _, _ := strings.Cut(t.FieldByIndex(index[:i]).Tag.Get("json"), ","); name != "" {
-			return true
-		}
-	}
-	return false
-}
-
-// isBehindPointer reports whether the field at index is promoted through a pointer, which may be nil.
-func isBehindPointer(t reflect.Type, index []int) bool {
-	for i := 1; i < len(index); i++ {
-		if t.FieldByIndex(index[:i]).Type.Kind() == reflect.Pointer {
-			return true
-		}
-	}
-	return false
+// isQuoted reports whether the option string has an effect on f. It has none on objects, lists, and custom encodings.
+func (f Field) isQuoted() bool {
+	t := deref(f.Type)
+	isScalar := t.Kind() <= reflect.Float64 || t.Kind() == reflect.String
+	return f.Tag.Has("string") && (isScalar && customSchema(t) == nil || t == reflect.TypeFor[json.Number]())
 }
 
 // Explain rewrites an error of encoding/json about a type mismatch, a time or an unknown field without

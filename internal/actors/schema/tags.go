@@ -1,0 +1,74 @@
+package schema
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// An Encoder has rules for the tags of fields. Its value is the key of its tags.
+type Encoder string
+
+// The encoders whose rules are known.
+const (
+	JSONEncoder Encoder = "json"
+	CBOREncoder Encoder = "cbor"
+)
+
+// Tag is the tag of a field for one Encoder. No other code parses these tags.
+type Tag struct {
+	Name      string // "" if it sets none
+	IsIgnored bool   // it is "-"
+	// FormerName is the Go name of the field if JSON may have used that in place of Name. Go 1.26 ignores a name with a
+	// sign, a mark, or a letter that it does not know. Unicode tables change, so all names beyond ASCII count.
+	FormerName string
+	options    string
+}
+
+// TagOf returns the tag that e uses for f. CBOR falls back to the json tag only if there is no cbor tag, so one
+// without a name takes precedence too.
+func (e Encoder) TagOf(f reflect.StructField) Tag {
+	text := f.Tag.Get(string(e))
+	if text == "" {
+		text = f.Tag.Get(string(JSONEncoder))
+	}
+	name, options, _ := strings.Cut(text, ",")
+	t := Tag{Name: name, IsIgnored: text == "-", options: options}
+	if name != f.Name && strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r > '~' }) {
+		t.FormerName = f.Name
+	}
+	return t
+}
+
+// Has reports whether t has an option.
+func (t Tag) Has(option string) bool { return slices.Contains(strings.Split(t.options, ","), option) }
+
+// IsOmissible reports whether an empty or zero value is left out.
+func (t Tag) IsOmissible() bool { return t.Has("omitempty") || t.Has("omitzero") }
+
+// knownOptions mean the same to all versions of the encoders. Any other option may have or get a meaning that
+// StructOf does not know, as embed did in Go 1.27.
+var knownOptions = []string{"", "omitempty", "omitzero", "string", "keyasint", "toarray"}
+
+// TagProblem returns why the meaning of a field's tags depends on the version of Go, or "".
+func TagProblem(f reflect.StructField) string {
+	if !f.IsExported() && !f.Anonymous {
+		return ""
+	}
+	if name := JSONEncoder.TagOf(f).Name; strings.ContainsAny(name, "\\'\"`") {
+		return fmt.Sprintf("has a quote or a backslash in its JSON name %q, which Go 1.26 replaces by %q, and Go 1.27 "+
+			"may cut off there; give it the name that your stored data has", name, f.Name)
+	}
+	for _, tag := range []Tag{JSONEncoder.TagOf(f), CBOREncoder.TagOf(f)} {
+		for option := range strings.SplitSeq(tag.options, ",") {
+			// Many libraries write inline where Go's embedding has that effect anyway.
+			isRedundant := option == "inline" && f.Anonymous && tag.Name == ""
+			if !slices.Contains(knownOptions, option) && !isRedundant {
+				return fmt.Sprintf("has the tag option %q, which is not supported; remove it, "+
+					"and if Go 1.27 has stored the field with the option embed, embed its type instead", option)
+			}
+		}
+	}
+	return ""
+}
