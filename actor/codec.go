@@ -5,8 +5,8 @@ import "chainmail/internal/actors/codec"
 // Codec encodes messages and pages. v is always a pointer. The encoding should be deterministic,
 // because a page is replicated whenever its bytes change.
 //
-// A write decodes the fields that it has changed, to find what a custom codec loses, such as the zone of a
-// time. That is stored too, if the codec can encode a []byte. A field that the codec omits becomes zero.
+// Each message and each changed field is decoded again, to find what a custom codec loses, such as the zone of a
+// time. That is kept too, if the codec can encode a []byte. A field that the codec omits becomes zero.
 //
 // A custom codec should refuse a message with a field that v lacks, because only the built-in codecs are
 // checked for that.
@@ -21,12 +21,8 @@ var (
 	// CBOR is the default (RFC 8949). Fields are named by the tag cbor, or else by the tag json. With
 	// the tag options keyasint and toarray, fields of newer schemas may not be preserved. Times must
 	// lie in the years 0 to 9999, and maps inside an interface need string keys.
-	//
-	// In a message or an answer, times arrive in UTC. Integers in an interface arrive as int64, or as
-	// *big.Int if they do not fit. A state keeps both as they are.
 	CBOR Codec = codec.CBOR
-	// JSON uses encoding/json. In a message or an answer, a number in an interface arrives as float64. A
-	// whole one of 2^53 or more arrives as int64 or *big.Int, so that it is not rounded.
+	// JSON uses encoding/json.
 	JSON Codec = codec.JSON
 	// Protobuf is for values that are proto.Messages. It encodes all others with CBOR.
 	Protobuf Codec = codec.Protobuf

@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/dns"
 	"chainmail/internal/syncx"
+	"chainmail/internal/upgrade"
 	"chainmail/transport"
 )
 
@@ -479,7 +480,11 @@ func (m *members) encode(dst []byte, c *call) []byte {
 	if !c.first.IsZero() {
 		a.Tried = max(time.Since(c.first), 1)
 	}
-	return wire.Append(append(dst, m.token...), []protocol.Message{{Sent: now, Body: a}}, 0)
+	head := protocol.Message{Sent: now, Body: a}
+	if m.Placement().Cluster() >= upgrade.AnnotatedMessages {
+		head.Cluster = upgrade.AnnotatedMessages
+	}
+	return wire.Append(append(dst, m.token...), []protocol.Message{head}, 0)
 }
 
 // failed converts the error of a request to a member into the call's result. accepted is false if

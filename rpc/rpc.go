@@ -19,7 +19,7 @@ import (
 // actor, which build it.
 type Request struct {
 	Type, Key, Method string
-	Body              []byte // in the codec of the type; the caller may reuse it after the call
+	Body              []byte // in the codec of the type, or from Method.Request; the caller may reuse it after the call
 
 	// IdempotencyKey makes the message take effect at most once, however often it is sent; see
 	// WithIdempotencyKey. The automatic retries of one call are safe without it.

@@ -16,7 +16,7 @@ func TestStoredAndSentFieldsAreListed(t *testing.T) {
 		"subscription": reflect.TypeFor[subscription](),
 		"change":       reflect.TypeFor[Record[rawChange]](),
 		"erasures":     reflect.TypeFor[logs.Erasures](),
-		"read":         reflect.TypeFor[readRequest](),
+		"read":         reflect.TypeFor[annotatedRead](),
 		"chunk":        reflect.TypeFor[chunk](),
 		"subscribe":    reflect.TypeFor[subscribeRequest](),
 		"description":  reflect.TypeFor[PartitionInfo](),

@@ -10,6 +10,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/logs"
@@ -283,6 +284,12 @@ type readRequest struct {
 	End      uint64 `json:"end"`      // chunk.End, for a segment
 }
 
+// annotatedRead is a readRequest as this version sends it. An older client cannot decode a batch with an annotation.
+type annotatedRead struct {
+	readRequest
+	KeepsAnnotations bool `json:"annotations"`
+}
+
 // chunk is the answer to a read of a partition or a segment: some events, or the segment to ask
 // instead. It is empty if there is no event at the offset yet.
 type chunk struct {
@@ -305,7 +312,7 @@ func convertBatches[To, From batch | logs.Batch](all []From) (converted []To) {
 }
 
 func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte, error) {
-	var q readRequest
+	var q annotatedRead
 	if err := d.typ.Decode(body, &q); err != nil {
 		return nil, err
 	}
@@ -313,9 +320,12 @@ func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte,
 	if err != nil {
 		return nil, err
 	}
-	c, err := p.read(q)
+	c, err := p.read(q.readRequest)
 	if err != nil {
 		return nil, err
+	}
+	for i := 0; i < len(c.Batches) && !q.KeepsAnnotations; i++ {
+		c.Batches[i].Records = codec.WithoutAnnotation(c.Batches[i].Records)
 	}
 	c.Redactions = p.Head.Redactions
 	return d.typ.Encode(&c)

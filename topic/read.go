@@ -156,7 +156,7 @@ func (d *definition) checkOffsets(method string, at Offsets) error {
 func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) ([]byte, error)) (out logs.Chunk, _ error) {
 	for key := strconv.Itoa(partition); ; {
 		var c chunk
-		body, _ := d.typ.Encode(&q) // cannot fail
+		body, _ := d.typ.Encode(&annotatedRead{readRequest: q, KeepsAnnotations: true}) // cannot fail
 		answer, err := send(d.read.Call(key, body))
 		if err == nil && len(answer) > 0 { // a long poll that times out has no answer
 			err = d.typ.Decode(answer, &c)

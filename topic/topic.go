@@ -16,6 +16,7 @@ import (
 	"chainmail/actor"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/syncx"
 	"chainmail/rpc"
@@ -95,7 +96,7 @@ func New[T any](name string, o Options) *Topic[T] {
 	d.publish = d.typ.Define(&host.Method{Name: "publish", Message: reflect.TypeFor[[]Record[T]](), Answer: reflect.TypeFor[uint64](),
 		Handle: func(ctx context.Context, s any, body []byte) ([]byte, error) {
 			// This comes first, because decoding can take a thousand times the memory of the batch.
-			if err := checkBatch(body, maxRecordsIn(body)); err != nil {
+			if err := checkBatch(body, maxRecordsIn(codec.WithoutAnnotation(body))); err != nil {
 				return nil, err
 			}
 			records, err := t.decode(body)

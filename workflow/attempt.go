@@ -81,7 +81,7 @@ func (a *attempt) call(ctx context.Context, h *host.Turn) result {
 	if err != nil {
 		return lostResult(err)
 	}
-	return result{Value: encoded}
+	return result{Value: string(h.Sendable([]byte(encoded)))}
 }
 
 // leavesDoubt reports whether the step may take effect although a has failed. A service may refuse

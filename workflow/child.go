@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/messages"
 )
 
@@ -17,8 +18,11 @@ func childID(parent string, nonce, stepNumber uint64) string {
 	return fmt.Sprintf("%.200s/%x.%d", parent, nonce, stepNumber)
 }
 
-// inputDigest identifies an encoded input, so that a parent need not keep it.
-func inputDigest(input string) string { return fmt.Sprintf("%.12x ", sha256.Sum256([]byte(input))) }
+// inputDigest identifies an encoded input, so that a parent need not keep it. The child may get it without its
+// annotation.
+func inputDigest(input string) string {
+	return fmt.Sprintf("%.12x ", sha256.Sum256(codec.WithoutAnnotation([]byte(input))))
+}
 
 // acceptInput records that a parent has started the run with an input, and returns its digest.
 func (o *origin) acceptInput(input string) string {

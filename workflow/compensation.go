@@ -197,6 +197,7 @@ func isForwardStep(name string) bool { return !isCompensation(name) }
 func (t *turn) addCompensation(name string, undo step) error {
 	undo = t.numbered(undo)
 	undo.Status = Pending
+	undo.Body = string(t.host.Sendable([]byte(undo.Body)))
 	if undo.isMessage() {
 		if err := t.host.ValidateMessage(new(undo.call(undo.Body))); err != nil {
 			return fmt.Errorf("its compensation: %w", err)

@@ -349,7 +349,7 @@ func (x *replay) encodeOrPause(what string, v any) string {
 	if err != nil {
 		x.pause("%s cannot be stored: %v", what, err)
 	}
-	return encoded
+	return string(x.host.Sendable([]byte(encoded)))
 }
 
 // enter marks the passage from the application's workflow code into this package, and x.leave the

@@ -157,8 +157,9 @@ func call[Req, Resp any](x *replay, name string, target Target[Req], key string,
 		x.pause("the message of step %q: %v", name, err)
 	}
 	r := &request{name: name, step: messageStep(target, key), body: string(q.Body)}
-	// The receiver refuses a message that cannot be decoded, so there is nothing to compare.
-	if received := new(Req); methodOf(target).Type().Decode(q.Body, received) == nil {
+	// The receiver refuses a message that cannot be decoded, so there is nothing to compare. The
+	// checksums ignore the annotation, which older runs lack.
+	if received := new(Req); methodOf(target).Type().Decode(codec.WithoutAnnotation(q.Body), received) == nil {
 		r.checksums = checksumsOf(received)
 		r.step.Checksums = r.checksums.encode()
 	}

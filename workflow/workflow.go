@@ -13,6 +13,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/syncx"
 	"chainmail/rpc"
@@ -376,8 +377,11 @@ func (w *Workflow[In, Out]) List(ctx context.Context, a actor.Asker, prefix stri
 // encodeValue encodes the value that v points to, such as a step's result, for storing it in a
 // run. It fails if the encoding is too large.
 func encodeValue(v any) (string, error) {
-	b, err := actor.CBOR.Marshal(v)
-	if err == nil && v != nil { // an interceptor may have left out the function of a Step
+	if v == nil { // an interceptor may have left out the function of a Step
+		v = new(any)
+	}
+	b, err := codec.MarshalMessage(codec.CBOR, v)
+	if err == nil {
 		b = fieldsOf(actor.CBOR, v).Mark(b)
 	}
 	return string(b), cmp.Or(err, checkSize(b))

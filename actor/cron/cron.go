@@ -79,8 +79,8 @@ func Schedule[Req, Resp any](ctx context.Context, a actor.Asker, name, expressio
 	if err != nil {
 		return err
 	}
-	j := Job{Expression: expression, Zone: zone, Type: r.Type, Key: key, Method: r.Method, Body: r.Body,
-		StartsRun: host.MethodOf(m).StartsRun()}
+	j := Job{Expression: expression, Zone: zone, Type: r.Type, Key: key, Method: r.Method,
+		Body: calls.Sendable(calls.Of(a).Placement(), r.Body), StartsRun: host.MethodOf(m).StartsRun()}
 	if len(j.Body) == 0 { // a zero message of Protobuf, which would count as missing
 		j.Message, err = codec.MarshalJSON(&req)
 		if err != nil {
@@ -107,10 +107,13 @@ func (j *Job) encodeMessage(t *host.Turn) ([]byte, error) {
 		return j.Body, nil
 	}
 	body, err := t.EncodeJSON(j.Type, j.Method, j.Message)
-	if err == nil && len(j.Body) > 0 && !bytes.Equal(body, j.Body) {
+	if err != nil || len(j.Body) == 0 {
+		return body, err
+	}
+	if !bytes.Equal(codec.WithoutAnnotation(body), codec.WithoutAnnotation(j.Body)) {
 		return nil, fmt.Errorf("%w: the message and the body of the job differ; give only one", rpc.ErrRejected)
 	}
-	return body, err
+	return j.Body, nil
 }
 
 func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
@@ -139,7 +142,7 @@ func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 	if err != nil {
 		return next, err
 	}
-	s.Body = j.Body
+	s.Body = t.Sendable(j.Body)
 	s.Job = j
 	// Watches and listings show s.Job, and the body may have fields that JSON hides.
 	s.Job.Body = nil

@@ -1,17 +1,23 @@
 package inprocess
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"strings"
 	"testing"
 	"time"
 
+	"chainmail"
+	"chainmail/actor"
 	"chainmail/coordinator"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/kinds"
+	"chainmail/rpc"
+	"chainmail/topic"
 	"chainmail/transport"
 )
 
@@ -126,5 +132,39 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 	}
 	if v := coordinator.Of(n).Placement().Version; v >= 99 {
 		t.Errorf("the placement has version %d", v)
+	}
+}
+
+// A client of 0.6.1 sends no cluster version, and cannot decode an annotation.
+func TestOlderClientGetsNoAnnotation(t *testing.T) {
+	t.Parallel()
+	events := topic.New[time.Time]("times", topic.Options{Partitions: 1})
+	clocks := actor.NewType("clock", actor.Options[actor.None]{})
+	at := time.Date(2027, 4, 1, 0, 0, 0, 0, time.FixedZone("CEST", 7200))
+	now := actor.Handle(clocks, "now", func(context.Context, *actor.None, actor.None) (time.Time, error) { return at, nil })
+	n := loopbackCluster(t, 1, func(c *chainmail.Config) { c.Types = []actor.Registered{clocks, events} })[0]
+	if _, err := now.Ask(waitContext(t), n, "0", actor.None{}, rpc.WithIdempotencyKey("once")); err != nil {
+		t.Fatal(err)
+	}
+	if err := events.PublishBatch(waitContext(t), n, []topic.Record[time.Time]{{Value: at}}); err != nil {
+		t.Fatal(err)
+	}
+	x := clientTransport(t)
+	plain, _ := actor.CBOR.Marshal(&at)
+	for _, q := range []protocol.Request{
+		{Key: protocol.Key{Type: "clock", Name: "0"}, Method: "now"},
+		{Key: protocol.Key{Type: "clock", Name: "0"}, Method: "now", IdempotencyKey: "once"},
+		{Key: protocol.Key{Type: "times", Name: "0"}, Method: "read"},
+	} {
+		q.Body = []byte("\xa0") // an empty map
+		ask := protocol.Message{Body: &protocol.Ask{ID: 1, Request: q, Deadline: protocol.Time(time.Minute)}}
+		b, _, err := x.Request(waitContext(t), n.Addr(), calls.KindCall, wire.Append(calls.AppendToken(nil, ""), []protocol.Message{ask}, 0))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, a, err := wire.ParseOne[*protocol.Answer](b)
+		if err != nil || !bytes.Contains(a.Result.Body, plain) || bytes.Contains(a.Result.Body, []byte("CEST")) {
+			t.Errorf("%+v: got %+v, %v, want the time without its zone", q, a, err)
+		}
 	}
 }

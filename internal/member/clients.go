@@ -11,8 +11,10 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/budget"
+	"chainmail/internal/upgrade"
 	"chainmail/rpc"
 	"chainmail/transport"
 )
@@ -172,7 +174,11 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		call.First = time.Now().Add(-a.Tried)
 	}
 	left, id := min(time.Duration(a.Deadline), protocol.MaxWait), a.ID
+	isOlderClient := head.Cluster < upgrade.AnnotatedMessages
 	reply := func(r protocol.Result) {
+		if isOlderClient {
+			r.Body = codec.WithoutAnnotation(r.Body)
+		}
 		// A newer version tells the client to fetch the placement.
 		r.Version = max(r.Version, c.Placement().Version)
 		frame := []protocol.Message{{Body: &protocol.Answer{ID: id, Result: r}}}

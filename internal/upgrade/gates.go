@@ -142,3 +142,7 @@ const ExportChecksums = 5
 // AbsentObjectors is the cluster version from which a rebuild ends although a member that is down or not on the
 // ring disputes it. An older member would reject that command.
 const AbsentObjectors = 5
+
+// AnnotatedMessages is the cluster version from which a message, an answer or a value in a run may begin with an
+// annotation, as a page does. An older member could not decode it.
+const AnnotatedMessages = 5

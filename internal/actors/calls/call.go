@@ -5,8 +5,11 @@ import (
 	"context"
 	"time"
 
+	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/kinds"
+	"chainmail/internal/upgrade"
 	"chainmail/rpc"
 )
 
@@ -96,7 +99,9 @@ func (h Handle) Invoke(ctx context.Context, r rpc.Request) (rpc.Result, error) {
 	if err != nil {
 		return rpc.Result{}, err
 	}
-	return Public(h.s.Do(ctx, c))
+	result, err := Public(h.s.Do(ctx, c))
+	result.Body = codec.WithoutAnnotation(result.Body) // the caller decodes it with its own means
+	return result, err
 }
 
 // Tell sends an application's request to its actor at most once, without waiting for an answer.
@@ -119,6 +124,21 @@ func FromRequest(r *rpc.Request) (Call, error) {
 	q := protocol.Request{Key: protocol.Key{Type: r.Type, Name: r.Key}, Method: r.Method, Body: bytes.Clone(r.Body),
 		TTL: r.TTL, ReadLocal: r.ReadLocal, IdempotencyKey: r.IdempotencyKey}
 	return Call{Request: q, Idempotent: !r.ReadOnly, ReadOnly: r.ReadOnly}, nil
+}
+
+// Sendable returns an encoded message in the form that all members of the cluster can decode.
+func Sendable(p *membership.Placement, body []byte) []byte {
+	if p.Cluster() < upgrade.AnnotatedMessages {
+		return codec.WithoutAnnotation(body)
+	}
+	return body
+}
+
+// MakeSendable applies Sendable to the body of c.
+func (c *Call) MakeSendable(p *membership.Placement) {
+	if c.Key.Type != kinds.KV { // its values are any bytes
+		c.Body = Sendable(p, c.Body)
+	}
 }
 
 // Public converts the internal result of a call into the rpc.Result that applications get.

@@ -8,6 +8,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
+	"chainmail/internal/upgrade"
 )
 
 // This file defines the protocol between clients and members. Package client sends the
@@ -20,7 +21,8 @@ import (
 //
 //   - KindCall carries one message to a key, as a protocol.Ask encoded by engine/wire. The response is a
 //     protocol.Answer. If the ID is 0, the response only confirms that the message was accepted.
-//     Deadline is the time left, and the message header has the time on the client's clock.
+//     Deadline is the time left, and the message header has the time on the client's clock. From
+//     upgrade.AnnotatedMessages on it also has that version, and the answer may then have an annotation.
 //   - KindPlacement is a long poll. It carries the revision and the digest of the client's placement
 //     (8 bytes each, big-endian). The response is the member's placement in JSON, as soon as its
 //     revision is higher and its digest differs. Otherwise the response is empty, after PlacementWait.
@@ -111,9 +113,12 @@ func NewView(p *membership.Placement) (*View, error) {
 		q.Members = append(q.Members, membership.Member{ID: m.ID, Address: m.Address, Phase: m.Phase,
 			Down: m.Down, Refilling: m.Refilling, Types: m.Types})
 	}
+	if p.Cluster() >= upgrade.AnnotatedMessages { // clients must learn of this at once, so the digest covers it
+		q.ClusterVersion = p.ClusterVersion
+	}
 	v := &View{Of: p, Seen: Seen{p.Revision, membership.Digest(q)}}
 	q.Revision = p.Revision
-	// A client of version 0.1.0 would compute another digest. So clients learn of this with the next change.
+	// A client of version 0.1.0 would compute another digest. So they learn of an earlier version with the next change.
 	q.ClusterVersion = p.ClusterVersion
 	var err error
 	v.Body, err = json.Marshal(q)

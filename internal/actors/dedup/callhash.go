@@ -6,6 +6,7 @@ import (
 	"iter"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/upgrade"
 )
 
@@ -28,13 +29,23 @@ type callHash struct {
 }
 
 func hashCall(e *protocol.Execute, m Message) callHash {
-	call := callHash{method: hashMethod(&e.Request), body: hashBytes(e.Body)}
+	body := comparedBody(&e.Request, m)
+	call := callHash{method: hashMethod(&e.Request), body: hashBytes(body)}
 	if e.Cluster < upgrade.SetFieldHashes {
 		call.fields = e.MessageType
 	} else {
-		call.fields = hashSetFields(e.Body, m)
+		call.fields = hashSetFields(body, m)
 	}
 	return call
+}
+
+// comparedBody leaves out the annotation of a message, because a call and its repeat may be sent on both sides of
+// an upgrade, or from machines in different zones.
+func comparedBody(q *protocol.Request, m Message) []byte {
+	if m == nil {
+		return q.Body
+	}
+	return codec.WithoutAnnotation(q.Body)
 }
 
 func hashMethod(q *protocol.Request) uint64 {
@@ -65,20 +76,21 @@ func (first callHash) isRepeatedBy(q *protocol.Request, m Message) bool {
 	if first.fields == ImportedMessageType {
 		method, hashBody = hashImportedMethod(q), hashImportedBody
 	}
+	body := comparedBody(q, m)
 	isUndecodable := q.IsRepeatOnly && len(q.Body) == 0
 	switch {
 	case method != first.method || isUndecodable:
 		return false
-	case hashBody(q.Body) == first.body:
+	case hashBody(body) == first.body:
 		return true
 	case m == nil:
 		return false
-	case first.fields != 0 && hashSetFields(q.Body, m) == first.fields:
+	case first.fields != 0 && hashSetFields(body, m) == first.fields:
 		return true
 	}
 	// An older outcome has only the hash of its bytes, so those must be found again.
-	for body := range m.Encodings(q.Body) {
-		if hashBody(body) == first.body {
+	for other := range m.Encodings(body) {
+		if hashBody(other) == first.body {
 			return true
 		}
 	}

@@ -23,7 +23,7 @@ func (m *Method) FromJSON(text []byte) ([]byte, error) {
 			return nil, protocol.Errorf(protocol.AppBadBody, "%v", err)
 		}
 	}
-	body, err := m.d.Codec.Marshal(v)
+	body, err := codec.MarshalMessage(m.d.Codec, v)
 	if err != nil { // for example, it is nested too deeply
 		return nil, protocol.Errorf(protocol.AppBadBody, "the message cannot be encoded: %v", err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/dedup"
 )
@@ -28,11 +29,19 @@ func (m *Method) Encode(v any) ([]byte, error) {
 // EncodeAnswer encodes the answer that v points to. ctx is that of the handler.
 func (m *Method) EncodeAnswer(ctx context.Context, v any) ([]byte, error) {
 	body, err := m.d.Encode(v)
-	if t := Current(ctx); err != nil || t == nil || t.received == nil || t.received.ReplyTo == "" {
+	t := Current(ctx)
+	if err != nil || t == nil {
 		return body, err
+	}
+	body = t.Sendable(body)
+	if t.received == nil || t.received.ReplyTo == "" {
+		return body, nil
 	}
 	return m.answerFields.Mark(body), nil // it is the message of the method ReplyTo, or a run stores it
 }
+
+// Sendable returns an encoded message in the form that all members of the cluster can decode.
+func (t *Turn) Sendable(body []byte) []byte { return calls.Sendable(t.i.h.placement(), body) }
 
 // reserveDecoded takes memory for decoding a message from outside the program, or refuses the message. The caller
 // must release the returned bytes.
@@ -97,8 +106,9 @@ func (m *Method) decode(t *Turn, body []byte, v any, isRetired func(path string)
 }
 
 // IsSameMessage reports whether two encoded messages of m set the same fields to the same values. Programs
-// with other fields encode them differently.
+// with other fields encode them differently. Annotations do not count, because older senders have none.
 func (m *Method) IsSameMessage(a, b []byte) bool {
+	a, b = codec.WithoutAnnotation(a), codec.WithoutAnnotation(b)
 	if bytes.Equal(a, b) || m.isInternal() {
 		return bytes.Equal(a, b)
 	}

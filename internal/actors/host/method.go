@@ -169,7 +169,7 @@ func (m *Method) do(ctx context.Context, s calls.Sender, c calls.Call) (protocol
 	}
 	mayMisread := membership.MayMisread(s.Placement(), d.Name, d.SchemaVersion, d.stateFields())
 	if v := reflect.New(d.State).Interface(); !mayMisread && d.Decode(r.Body, v) == nil {
-		if again, _ := d.Encode(v); bytes.Equal(again, r.Body) {
+		if again, _ := d.Encode(v); bytes.Equal(codec.WithoutAnnotation(again), codec.WithoutAnnotation(r.Body)) {
 			return r, nil
 		}
 	}

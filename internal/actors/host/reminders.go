@@ -1,12 +1,14 @@
 package host
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"reflect"
 	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/due"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/actors/messages"
@@ -75,6 +77,10 @@ func (t *Turn) replacement(m *Method, name string, r messages.Reminder, now due.
 	// Keep the stored reminder, with the count of its attempts. Replace it only if it is planned
 	// after the next tick, which a wrong clock causes.
 	if (isSameCron || isSameInterval) && old.Planned <= r.Planned && m.hasSameMessage(&r, &old) {
+		oldHeader, _ := codec.CutAnnotation(old.Body)
+		if header, _ := codec.CutAnnotation(r.Body); !bytes.Equal(header, oldHeader) { // such as another zone
+			old.Body = r.Body
+		}
 		return old.WithSuccessor(nil)
 	}
 	if stored := t.storedReminder(name); isOnActivate && stored.IsDue(now) {

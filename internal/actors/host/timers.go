@@ -64,7 +64,7 @@ func (m *Method) prepareTimer(ctx context.Context, message any) (*Turn, []byte, 
 		return nil, nil, fmt.Errorf("timer of %s: %s is a method of type %s", t.i.key, m.Name, m.d.Name)
 	}
 	body, err := m.Encode(message)
-	return t, body, err
+	return t, t.Sendable(body), err
 }
 
 // StopTimer stops the running actor's timer with the given name, if the handler succeeds.

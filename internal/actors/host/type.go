@@ -300,7 +300,7 @@ func (d *Type) plainQueries() (names []string) {
 
 // Encode encodes the message or answer that v points to.
 func (d *Type) Encode(v any) ([]byte, error) {
-	b, err := d.Codec.Marshal(v)
+	b, err := codec.MarshalMessage(d.Codec, v)
 	if err != nil {
 		return nil, fmt.Errorf("type %s: encode %s: %w", d.Name, reflect.TypeOf(v).Elem(), err)
 	}

@@ -144,12 +144,19 @@ func RestoredFloor(partition protocol.Pages) uint64 {
 
 // serveTopicRead answers with all batches of a topic's segment.
 func (s segment) serveTopicRead(e *protocol.Execute) ([]byte, error) {
-	var q redirect // a topic's request has its fields Offset and End
+	var q struct { // a part of a topic's request
+		Offset           uint64 `json:"offset"`
+		End              uint64 `json:"end"`
+		KeepsAnnotations bool   `json:"annotations"`
+	}
 	if err := decode(e.Body, &q); err != nil {
 		return nil, err
 	}
 	r := segmentReader{segment: s}
 	if _, exists := r.at(q.Offset); exists || r.err != nil { // readers may skip a deleted segment, but no damaged one
+		for i := 0; i < len(r.batches) && !q.KeepsAnnotations; i++ {
+			r.batches[i].Records = codec.WithoutAnnotation(r.batches[i].Records)
+		}
 		return encode(map[string][]Batch{"batches": r.batches}), r.err
 	}
 	if partition, _, _ := strings.Cut(e.Key.Name, "/"); e.Delivery.IsPaused(e.Key.Type, partition) {
