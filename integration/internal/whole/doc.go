@@ -22,6 +22,7 @@
 //	faults.go        lists all of them
 //	events.go        faults of links, disks and processes
 //	clocks.go        wall clocks that jump by days
+//	suspensions.go   a member that returns with stopped clocks
 //	steps.go         draws and runs the steps
 //	lifecycle.go     steps with long outages, and removals by an operator
 //	outages.go       zones, small disks, and operators who act at the same time
@@ -31,6 +32,7 @@
 //	maintenance.go   steps with rollouts, lost stores, and a second cluster at a member's address
 //	rollouts.go      rolling updates with stalls and rollbacks, under sign-ups and lookups
 //	rebuilds.go      those that change the values of indexes
+//	canaries.go      a change of an index function that arrives on new members, and that one write shows
 //
 // The callers:
 //
@@ -54,6 +56,7 @@
 //	positions.go     readers of a topic and a log, which keep their positions through restores and losses
 //	newcluster.go    an old snapshot in a new cluster, whose program has removed types, indexes and logs
 //	workflows.go     a workflow in two programs
+//	invoices.go      one whose programs rename a step, and differ in the fields of a result
 //	indexes.go       indexes, a change feed and a watcher of all keys
 //	chats.go         a log that is trimmed, redacted, deleted and restored, and its segments
 //	followers.go     its followers and readers

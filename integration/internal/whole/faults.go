@@ -52,16 +52,18 @@ const (
 
 // Faults of a Step that change the program, address or store of members.
 const (
-	CorrectClock  Fault = "restart with a corrected clock"
-	SwapAddress   Fault = "swap addresses with the other cluster while all members are dead"
-	SwapWiped     Fault = "lose the disk, and swap addresses with the other cluster"
-	LoseWALBlocks Fault = "lose blocks at the end of the WAL"
-	DeclareLost   Fault = "lose two members and their newest writes"
-	Canary        Fault = "try a new schema version and roll it back"
-	RollOut       Fault = "roll a new schema version out"
-	Join          Fault = "add a member"
-	JoinAndLeave  Fault = "add a member and remove it"
-	RollingUpdate Fault = "update to a program with another schema, other indexes or other messages"
+	CorrectClock   Fault = "restart with a corrected clock"
+	SwapAddress    Fault = "swap addresses with the other cluster while all members are dead"
+	SwapWiped      Fault = "lose the disk, and swap addresses with the other cluster"
+	LoseWALBlocks  Fault = "lose blocks at the end of the WAL"
+	DeclareLost    Fault = "lose two members and their newest writes"
+	Canary         Fault = "try a new schema version and roll it back"
+	RollOut        Fault = "roll a new schema version out"
+	Join           Fault = "add a member"
+	JoinAndLeave   Fault = "add a member and remove it"
+	RollingUpdate  Fault = "update to a program with another schema, other indexes or other messages"
+	ReplaceProgram Fault = "replace the members by ones with another index function"
+	Suspend        Fault = "suspend a machine, whose clocks stop"
 )
 
 // The lists from which scripts draw. A fault that is listed twice is drawn twice as often.

@@ -30,7 +30,8 @@ type featureRun struct {
 	other  *member  // the only member of another cluster with the same name
 	stamps []string // issued by the other cluster for stampKey
 
-	restored sync.Map // the keys of the indexed keys that were restored
+	restored sync.Map         // the keys of the indexed keys that were restored
+	invoices []startedInvoice // read only after the workers have ended
 }
 
 // program is the version of the application that a member runs.
@@ -42,7 +43,7 @@ type program struct {
 // featureTypes returns the types of a program that the workers use.
 func (w *world) featureTypes(p program) []actor.Registered {
 	return append(indexedPrograms[p.schema].types(), lock.Type, queue.Type, senders, callLogs, accounts,
-		childWorkflow, stepLimit, sagas[p.schema],
+		childWorkflow, stepLimit, sagas[p.schema], p.invoiceType(),
 		versionedPrograms[p.schema].typ, w.idempotentProgram(p.schema).typ, p.release.program().typ,
 		w.basketType(p.schema), kiosks, chatPrograms[p.schema].typ, payers, payees, payoutRuns, numbers, diaries)
 }
@@ -84,6 +85,7 @@ func (w *world) runFeatures() bool {
 	load.start(f.newStreamUser(0, topicStream{}).run)
 	load.start(f.newStreamUser(1, logStream{}).run)
 	load.start(f.saveWholeOnce)
+	load.start(f.startInvoices)
 	for i := range uint64(chatFollowers) {
 		load.start(func(ctx context.Context) { f.followChats(ctx, w.newChatReader(1+i)) })
 	}
@@ -109,6 +111,11 @@ func (w *world) runFeatures() bool {
 	}
 	for _, x := range workers {
 		x.finish()
+	}
+	for _, x := range f.invoices {
+		if !f.checkInvoice(x) {
+			break
+		}
 	}
 	f.conditional.finish()
 	f.checkMessages(f.node(0))

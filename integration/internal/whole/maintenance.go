@@ -45,10 +45,13 @@ func (s *Script) prepareMaintenance() {
 	}
 }
 
-// runMaintenance runs a step with one of maintenanceFaults, Join or RollingUpdate, and reports whether it
-// has succeeded. ring has the members of the ring, with the victims first.
+// runMaintenance runs a step with a fault that changes the program, address or store of members, and reports
+// whether it has succeeded. ring has the members of the ring, with the victims first.
 func (f *featureRun) runMaintenance(s Step, ring []int) bool {
 	victim := ring[0]
+	if s.Kind == Canary || s.Kind == RollOut || s.Kind == RollingUpdate {
+		defer f.rollouts.begin()()
+	}
 	switch s.Kind { // these steps are planned, so no call may fail because of them
 	case CorrectClock:
 		return f.restart(victim, func(m *member) { m.clockShift -= clockCorrection })
@@ -61,6 +64,8 @@ func (f *featureRun) runMaintenance(s Step, ring []int) bool {
 		return f.rollOut(victim)
 	case RollingUpdate:
 		return f.runRollingUpdate(ring)
+	case ReplaceProgram:
+		return f.replaceProgram(ring)
 	case Join:
 		f.joinRing(f.add(false))
 		return f.settle()
@@ -88,6 +93,8 @@ func (f *featureRun) runMaintenance(s Step, ring []int) bool {
 		ok = f.swapAddresses(s.Kind, victim)
 	case LoseWALBlocks:
 		ok = f.loseWALBlocks(victim)
+	case Suspend:
+		ok = f.suspend(victim)
 	case DeclareLost:
 		ok = f.declareLost(victim, ring[1], ring[2])
 	}

@@ -38,10 +38,10 @@ func (p *periods) anySince(mark int) bool {
 	return p.begun > mark
 }
 
-// phase has marks of world.faults and world.losses. The zero value is the beginning of the run.
-type phase struct{ faults, losses int }
+// phase has marks of world.faults, world.losses and world.rollouts. The zero value is the beginning of the run.
+type phase struct{ faults, losses, rollouts int }
 
-func (w *world) phase() phase { return phase{w.faults.mark(), w.losses.mark()} }
+func (w *world) phase() phase { return phase{w.faults.mark(), w.losses.mark(), w.rollouts.mark()} }
 
 // noFaultSince reports whether nothing could make a call fail since a phase.
 func (w *world) noFaultSince(p phase) bool { return !w.faults.anySince(p.faults) }

@@ -36,8 +36,17 @@ func witness(i int) (key string, number int) { return fmt.Sprint("witness", i), 
 // runRebuild rolls out a release with other values in its indexes. Meanwhile, queries and sign-ups may be
 // unavailable, but never wrong.
 func (u *rollingUpdate) runRebuild(ring []int) bool {
+	if !u.addWitnesses(ring, witnessKeys) {
+		return false
+	}
+	defer u.startChallenges().stop()
+	return u.deploy(ring) && u.awaitWitnesses(u.f.snapshot(ring[0]).program.release)
+}
+
+// addWitnesses writes n idle keys, and notes that the ring has the former release.
+func (u *rollingUpdate) addWitnesses(ring []int, n int) bool {
 	f := u.f
-	for i := range witnessKeys {
+	for i := range n {
 		key, number := witness(i)
 		if !f.until("claim a number", func(ctx context.Context) error { return u.programs[u.from].set(ctx, f.client, key, number) }) {
 			return false
@@ -46,17 +55,23 @@ func (u *rollingUpdate) runRebuild(ring []int) bool {
 	for _, i := range ring {
 		u.releases.Store(f.snapshot(i).node, u.from)
 	}
-	load, rnd := newTasks(), rand.New(rand.NewPCG(f.rnd.Uint64(), 0))
-	defer load.stop()
+	return true
+}
+
+// startChallenges repeats challengeWitness until the result is stopped.
+func (u *rollingUpdate) startChallenges() *tasks {
+	load, rnd := newTasks(), rand.New(rand.NewPCG(u.f.rnd.Uint64(), 0))
 	load.start(func(ctx context.Context) {
 		for syncx.Sleep(ctx, time.Duration(50+rnd.IntN(300))*time.Millisecond) {
 			u.challengeWitness(ctx, rnd)
 		}
 	})
-	if !u.deploy(ring) {
-		return false
-	}
-	last := f.snapshot(ring[0]).program.release
+	return load
+}
+
+// awaitWitnesses waits until the release that all members have finds each idle key.
+func (u *rollingUpdate) awaitWitnesses(last release) bool {
+	f := u.f
 	return u.awaitIndexes() && f.until("query the rebuilt index", func(ctx context.Context) error {
 		for i := range witnessKeys {
 			if err := u.checkWitness(ctx, f.client, last, i); err != nil {

@@ -21,6 +21,7 @@ type release struct {
 	// The indexes have the number plus offset plus the state's field Shift. Migrate has last changed that
 	// field in the schema version shiftedAt.
 	offset, shiftedAt int
+	omitsHidden       bool // the indexes lack the keys with IsHidden
 }
 
 // shift returns the value of the field Shift in the states of r.
@@ -45,6 +46,7 @@ func (r release) canRead(other release) bool {
 type userProgram struct {
 	typ actor.Registered
 	// set gives a key a number, or none with 0. A reminder then copies it to the field that echo returns.
+	// A negative number sets its absolute value, and hides the key.
 	set  func(ctx context.Context, a actor.Asker, key string, number int) error
 	echo *actor.Method[actor.None, int]
 	// find returns the keys with a number. It also checks their states, unless opts has KeysOnly.
@@ -58,9 +60,10 @@ const (
 )
 
 type userState[N any] struct {
-	Number N
-	Echo   int
-	Shift  int
+	Number   N
+	Echo     int
+	Shift    int
+	IsHidden bool
 }
 
 type (
@@ -113,7 +116,8 @@ func newUserProgram[N, M any](r release, store func(int) N, wrap func(int) M, un
 		return actor.None{}, nil
 	})
 	set := actor.Handle(typ, "set", func(ctx context.Context, s *userState[N], m M) (actor.None, error) {
-		s.Number = store(unwrap(m))
+		s.Number = store(max(unwrap(m), -unwrap(m)))
+		s.IsHidden = unwrap(m) < 0
 		s.Shift = r.shift()
 		return actor.None{}, actor.Remind(ctx, "echo", actor.Now(ctx).Add(time.Second), 0, remind, m)
 	})
@@ -124,7 +128,7 @@ func newUserProgram[N, M any](r release, store func(int) N, wrap func(int) M, un
 	p.echo = actor.Query(typ, "echo", func(_ context.Context, s *userState[N], _ actor.None) (int, error) { return s.Echo, nil })
 
 	values := func(s *userState[N]) []int {
-		if numberOf(s) == 0 {
+		if numberOf(s) == 0 || s.IsHidden && r.omitsHidden {
 			return nil
 		}
 		return []int{numberOf(s) + s.Shift + r.offset}

@@ -60,6 +60,11 @@ type rollingUpdate struct {
 	releases sync.Map // by *chainmail.Node; it lacks those that were started for other reasons
 }
 
+func (f *featureRun) newRollingUpdate(from, to release) *rollingUpdate {
+	f.log.Info("rolling update", "from", fmt.Sprintf("%+v", from), "to", fmt.Sprintf("%+v", to))
+	return &rollingUpdate{f: f, from: from, to: to, programs: map[release]userProgram{from: from.program(), to: to.program()}}
+}
+
 // runRollingUpdate draws another release, and starts it on one member of the ring after the other. It
 // stalls once, and may then roll back. Callers with either release must not notice.
 func (f *featureRun) runRollingUpdate(ring []int) bool {
@@ -70,8 +75,7 @@ func (f *featureRun) runRollingUpdate(ring []int) bool {
 	if isRebuild {
 		to = to.withOtherValues(f.rnd)
 	}
-	u := &rollingUpdate{f: f, from: from, to: to, programs: map[release]userProgram{from: from.program(), to: to.program()}}
-	f.log.Info("rolling update", "from", fmt.Sprintf("%+v", from), "to", fmt.Sprintf("%+v", to))
+	u := f.newRollingUpdate(from, to)
 	if isRebuild {
 		return u.runRebuild(ring)
 	}

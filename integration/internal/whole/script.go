@@ -166,6 +166,8 @@ func NewScript(seed uint64) *Script {
 	if seed%rolloutSeeds == 1 {
 		s.drawRollouts(r)
 		s.drawClockJumps()
+		s.drawSuspension()
+		s.drawReplacedProgram()
 		return s
 	}
 	s.drawEvents(r)
@@ -209,6 +211,8 @@ func NewScript(seed uint64) *Script {
 	s.drawClockJumps()
 	s.drawPinnedKeys()
 	s.drawSwaps()
+	s.drawSuspension()
+	s.drawReplacedProgram()
 	return s
 }
 

@@ -9,8 +9,8 @@ import (
 const coverageSeeds = 5000
 
 var (
-	stepFaults = slices.Concat(lifecycleFaults, outageFaults, swapFaults, maintenanceFaults, []Fault{RollingUpdate})
-	allFaults  = slices.Concat(eventFaults, stallFaults, []Fault{Split, Fill, SetReplicas}, stepFaults)
+	stepFaults = slices.Concat(lifecycleFaults, outageFaults, swapFaults, maintenanceFaults, []Fault{RollingUpdate, ReplaceProgram})
+	allFaults  = slices.Concat(eventFaults, stallFaults, []Fault{Split, Fill, SetReplicas, Suspend}, stepFaults)
 )
 
 // features has what a script may or may not use. Each worker uses workflows, topics, indexes and

@@ -31,8 +31,8 @@ const (
 )
 
 // fixedSeeds draw a rollout, other indexes, a declared loss, removals, faults of disks, and low limits
-// with and without workers. They make few calls; a seed with many takes ten times as long.
-// The gate runs the first three.
+// with and without workers. The last one has a suspension and a replaced program. They make few calls; a seed
+// with many takes ten times as long. The gate runs the first three.
 var fixedSeeds = []uint64{1, 19, ingestingSeed, 70, 104, 108}
 
 // ingestingSeed lets durable members join a ring with keys.

@@ -101,13 +101,15 @@ var (
 	childWorkflow = workflow.New("child", func(ctx workflow.Context, call [2]string) (string, error) {
 		return workflow.Call(ctx, "log", logCall, call[0], call[1])
 	}, workflow.Options{})
-	// sagas has the programs by schema version. The later one adds, removes and reorders steps.
-	sagas = [...]*workflow.Workflow[sagaPlan, actor.None]{newSaga("a", "old", "pay", "b", "wait"), newSaga("new", "b", "wait", "a", "pay")}
+	// sagas has the programs by schema version.
+	sagas = [...]*workflow.Workflow[sagaPlan, actor.None]{newSaga(0), newSaga(1)}
+	// sagaSteps has the steps by workflow.Version. The later one adds, removes and reorders some.
+	sagaSteps = [...][]string{{"a", "old", "pay", "b", "wait"}, {"new", "b", "wait", "a", "pay"}}
 )
 
-// newSaga returns a program that takes the given steps. Step a enters "a" into the call log, and its
+// newSaga returns the program with a version. Step a enters "a" into the call log, and its
 // compensation "A". The same holds for b.
-func newSaga(steps ...string) *workflow.Workflow[sagaPlan, actor.None] {
+func newSaga(version int) *workflow.Workflow[sagaPlan, actor.None] {
 	take := func(ctx workflow.Context, name string, p sagaPlan) (err error) {
 		switch id := workflow.ID(ctx); name {
 		case "a":
@@ -137,7 +139,7 @@ func newSaga(steps ...string) *workflow.Workflow[sagaPlan, actor.None] {
 			p.Continues = false
 			return none, workflow.ContinueAsNew(p)
 		}
-		for _, name := range steps {
+		for _, name := range sagaSteps[workflow.Version(ctx)] {
 			if err := take(ctx, name, p); err != nil {
 				return none, err
 			}
@@ -147,7 +149,7 @@ func newSaga(steps ...string) *workflow.Workflow[sagaPlan, actor.None] {
 		}
 		return none, err
 	}, workflow.Options{Signals: []workflow.AnySignal{confirmed}, UndoFuncs: []workflow.AnyUndoFunc{undoPayment},
-		Errors: map[uint16]error{1: errDeclined}})
+		Errors: map[uint16]error{1: errDeclined}, Version: version})
 }
 
 // startedSaga is what a worker knows of one of its runs.
@@ -218,11 +220,15 @@ func (w *worker) checkSaga(t *startedSaga) {
 		if h.Status.HasEnded() {
 			break
 		}
-		if time.Now().After(end) || h.Status == workflow.Paused && !hasGoneBack {
+		if h.Version > w.f.running()[0].program.schema { // its canary was rolled back
+			return
+		}
+		mayPause := hasGoneBack || h.Version > 0 && w.f.rollouts.anySince(t.began.rollouts)
+		if time.Now().After(end) || h.Status == workflow.Paused && !mayPause {
 			w.f.found.add("workflow", "saga %s does not end: %+v, %v", t.id, h.Info, err)
 			return
 		}
-		if hasGoneBack {
+		if mayPause {
 			sagas[0].Resume(ctx, n, t.id)
 			if t.isRestored {
 				retryDeadLetters(ctx, n, admin.Address{Type: sagas[0].Name(), Key: t.id})

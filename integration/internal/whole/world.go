@@ -46,12 +46,16 @@ type world struct {
 
 	oldSnapshot []raw.SavedKey // see saveWholeOnce; read only after the workers have ended
 
-	swaps   map[string]int // see swapOutcomes; only the goroutine that runs the steps uses it
-	stepIDs stepIDs
-	skipped atomic.Int64 // nanoseconds by which the time of day has jumped forward
-	stops   atomic.Int64 // how often awaitSafeToStop has found the cluster stable
-	faults  periods      // in which the calls of workers may fail
-	losses  periods      // in which acknowledged writes may be lost
+	swaps    map[string]int // see swapOutcomes; only the goroutine that runs the steps uses it
+	stepIDs  stepIDs
+	skipped  atomic.Int64 // nanoseconds by which the time of day has jumped forward
+	stops    atomic.Int64 // how often awaitSafeToStop has found the cluster stable
+	faults   periods      // in which the calls of workers may fail
+	losses   periods      // in which acknowledged writes may be lost
+	rollouts periods      // in which members have different programs
+
+	// suspended is the member whose clock has missed suspendTime, or -1. It is nil before the step Suspend.
+	suspended atomic.Pointer[int]
 
 	mu             sync.Mutex
 	members        []*member
@@ -243,7 +247,11 @@ type clock struct {
 
 func (c clock) Wall() time.Time {
 	w := c.world
-	return c.Now().Add(time.Duration(w.skipped.Load()) + w.script.clockJump(c.member, time.Since(w.began)))
+	skipped := time.Duration(w.skipped.Load())
+	if i := w.suspended.Load(); i != nil && *i != c.member {
+		skipped += suspendTime
+	}
+	return c.Now().Add(skipped + w.script.clockJump(c.member, time.Since(w.began)))
 }
 
 func (c clock) Now() time.Time {
