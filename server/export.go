@@ -2,9 +2,7 @@ package server
 
 import (
 	"context"
-	"errors"
 	"io"
-	"iter"
 
 	"github.com/spf13/cobra"
 
@@ -78,40 +76,8 @@ func (x *export) run(cmd *cobra.Command, typ string, open func(context.Context, 
 	})
 }
 
-// rows is like transfer.Rows. During an upgrade, the member may know only the listing, which suffices for kv.
-func (x *export) rows(ctx context.Context, cl *api.Client, typ string) iter.Seq2[transfer.Row, error] {
-	return func(yield func(transfer.Row, error) bool) {
-		isFirst := true
-		for row, err := range transfer.Rows(ctx, cl, typ, x.prefix) {
-			if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == "unknown-path" && isFirst && typ == kinds.KV {
-				x.say("the member has an older version, so the export lacks the times of expiry")
-				x.listValues(ctx, cl, yield)
-				return
-			}
-			if !yield(row, err) {
-				return
-			}
-			isFirst = false
-		}
-	}
-}
-
-func (x *export) listValues(ctx context.Context, cl *api.Client, yield func(transfer.Row, error) bool) {
-	err := cl.Each(ctx, kinds.KV, x.prefix, func(it api.Item) error {
-		row := transfer.Row{Key: it.Key, RawKey: it.Raw}
-		row.State = it.Value
-		if !yield(row, nil) {
-			return errLimitReached
-		}
-		return nil
-	})
-	if err != nil && !errors.Is(err, errLimitReached) {
-		yield(transfer.Row{}, err)
-	}
-}
-
 func (x *export) copyRows(ctx context.Context, cl *api.Client, typ string, out transfer.Writer) error {
-	total, err := transfer.Export(&shownWriter{Writer: out, export: x}, x.rows(ctx, cl, typ))
+	total, err := transfer.Export(&shownWriter{Writer: out, export: x}, transfer.Rows(ctx, cl, typ, x.prefix))
 	if err != nil {
 		return err
 	}

@@ -627,25 +627,6 @@ func TestImportBeforeItsClusterVersion(t *testing.T) {
 	})
 }
 
-// withoutExports is a member of a version that has no route for exports.
-type withoutExports struct{ *scene }
-
-func (m withoutExports) RoundTrip(r *http.Request) (*http.Response, error) {
-	r.URL.Path = strings.Replace(r.URL.Path, "/export/", "/unknown/", 1)
-	return m.scene.RoundTrip(r)
-}
-
-func TestKVExportAsksAnOlderMember(t *testing.T) {
-	inScene(t, 1, func(t *testing.T, s *scene) {
-		s.do("cluster kv put a 1")
-		var out strings.Builder
-		code := cliOver(withoutExports{s}, &out, t.Output()).run(t.Context(), strings.Fields("kv export --http-addr inside://localhost"))
-		if want := `{"key":"a","value":"1"}` + "\n"; code != exitOK || out.String() != want {
-			t.Errorf("got code %d and %q, want %q", code, &out, want)
-		}
-	})
-}
-
 func TestInterceptorsSeeAnImportOfKVAsPut(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		refusePuts := func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
