@@ -48,6 +48,7 @@ func (o *owner) admit(s *slot, h *queuedMessage) protocol.Result {
 	a := s.act
 	limits := &o.env.cfg.Limits
 	mailbox := cmp.Or(o.env.configOf(s.id.Type).Mailbox, limits.Mailbox)
+	h.isLongPoll = o.env.cfg.IsLongPoll(h.Request)
 	switch {
 	case o.env.now >= h.until:
 		return protocol.Result{Code: protocol.CodeUnavailable, Text: expiredText}

@@ -19,6 +19,7 @@ type queuedMessage struct {
 	until   protocol.Time // deadline for answering, executed or not; just before the caller's deadline
 
 	refusal     string         // see Execute.Refusal
+	isLongPoll  bool           // see Config.IsLongPoll
 	isPostponed bool           // see Executed.IsPostponed
 	isContinued bool           // a ContinueMethod for it has arrived since it was last executed
 	isProbed    bool           // it is a query that had arrived when a Probe was sent
@@ -203,11 +204,11 @@ func (m *mailboxes) exceedsKeyBytes(a *activation, h *queuedMessage) bool {
 }
 
 // isMailboxFull reports whether the mailbox is full for h, that is, whether it already holds maximum
-// messages. Earlier attempts of the same request, refused calls, watch requests and the engine's own
+// messages. Earlier attempts of the same request, refused calls, long polls and the engine's own
 // messages are not counted. Postponed calls count only for calls that may be postponed too.
 // Calls and delivery requests are counted separately, so that each kind has room.
 //
-// Watches and DeliverMethod are always admitted. Senders keep notifying a key until it has run their messages, so
+// Long polls and DeliverMethod are always admitted. Senders keep notifying a key until it has run their messages, so
 // notifications could otherwise lock it out forever. NotifyMethod is refused if the mailbox is more than
 // half full, with messages of any kind.
 func (a *activation) isMailboxFull(h *queuedMessage, maximum int) bool {
@@ -216,14 +217,14 @@ func (a *activation) isMailboxFull(h *queuedMessage, maximum int) bool {
 	if method.Admission == protocol.AdmitUpToHalf {
 		return n > maximum/2
 	}
-	if n < maximum || method.Admission == protocol.AdmitAlways || method.IsWatch {
-		return false // counting for each of thousands of watches would take quadratic time
+	if n < maximum || method.Admission == protocol.AdmitAlways || h.isLongPoll {
+		return false // counting for each of thousands of polls would take quadratic time
 	}
 	for _, x := range a.mailbox {
 		queued := protocol.MethodOf(x.Method)
 		earlier := h.RequestID != "" && x.RequestID == h.RequestID
 		isOutOfTheWay := x.refusal != "" || x.isPostponed && h.IdempotencyKey == ""
-		if queued.IsUncounted || earlier || isOutOfTheWay || queued.IsDelivery != method.IsDelivery {
+		if queued.IsUncounted || x.isLongPoll || earlier || isOutOfTheWay || queued.IsDelivery != method.IsDelivery {
 			n--
 		}
 	}

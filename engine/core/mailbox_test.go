@@ -10,7 +10,7 @@ import (
 // The requests that the runtime sends to a key do not take the places of calls in its mailbox. Calls do
 // not keep a key's outgoing messages from being fetched.
 func TestMailboxCountsCallsSeparately(t *testing.T) {
-	internal := []string{protocol.TouchMethod, protocol.IdleMethod, protocol.DueMethod, protocol.WatchMethod,
+	internal := []string{protocol.TouchMethod, protocol.IdleMethod, protocol.DueMethod,
 		protocol.ResumeMethod, protocol.NotifyMethod, protocol.FetchMethod, protocol.ControlMethod, protocol.DeliverMethod,
 		protocol.MoveOutcomesMethod}
 	for _, waiting := range internal {
@@ -66,4 +66,21 @@ func TestAdmitAboveLimitOnQueuedBytes(t *testing.T) {
 // queuedCall returns a message for a mailbox, with the given method.
 func queuedCall(method string) *queuedMessage {
 	return &queuedMessage{Request: &protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: method}}
+}
+
+// Each reader of a topic may have a poll of its own, and a write returns all of them to the mailbox.
+func TestLongPollsLeaveMailboxToCalls(t *testing.T) {
+	cfg := Config{Types: map[string]protocol.TypeConfig{"t": {Mailbox: 1, LongPolls: []string{"read"}}}}
+	for _, poll := range []string{"read", protocol.WatchMethod, protocol.ReadLogMethod} {
+		o := newShards(cfg, 1, 0, &contents{})[0].owner
+		s := &slot{id: protocol.Key{Type: "t", Name: "k"}, act: &activation{work: new(work)}}
+		for i, method := range []string{poll, poll, "put", poll, "put"} {
+			h := queuedCall(method)
+			h.until = math.MaxInt64
+			if got, want := o.admit(s, h).Code == protocol.CodeOK, i < 4; got != want {
+				t.Errorf("%s: message %d, %s: admitted = %t, want %t", poll, i, method, got, want)
+			}
+			s.act.mailbox = append(s.act.mailbox, h)
+		}
+	}
 }

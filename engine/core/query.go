@@ -97,7 +97,7 @@ func (c *Core) Busy() int {
 // because they normally wait for a long time.
 func (c *Core) Underway() (n int) {
 	for _, p := range c.callers.calls {
-		if !p.AwaitsChange() {
+		if !protocol.MethodOf(p.Method).IsWatch {
 			n++
 		}
 	}

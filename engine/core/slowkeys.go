@@ -31,7 +31,7 @@ func (c *Core) Late(longer time.Duration, maximum int) (out []SlowKey) {
 		if age <= longer {
 			return out // later calls are younger
 		}
-		if p.AwaitsChange() {
+		if protocol.MethodOf(p.Method).IsWatch {
 			continue
 		}
 		i, ok := at[p.Key]

@@ -106,7 +106,6 @@ type Method struct {
 	IsWakeUp       bool // it only announces that the time in DuePage has come
 	IsHint         bool // it changes nothing and has no answer, so it needs no round
 	IsWatch        bool // it is a watcher's long poll; clients have a separate limit for these
-	AwaitsChange   bool // it may wait long in its activation, which does not make the key slow
 	ReadsLocally   bool // if the core sends it and it writes nothing, it needs no round
 	DelaysEviction bool // its activation may then be waiting for an answer
 }
@@ -124,19 +123,17 @@ const (
 )
 
 var internalMethods = map[string]Method{
-	TouchMethod:   {IsUncounted: true},
-	IdleMethod:    {IsUncounted: true, ReadsLocally: true},
-	DueMethod:     {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredWork: true},
-	StampMethod:   {},
-	RestoreMethod: {IsForRecords: true, IsForAbandoned: true, HasCommittedBody: true, CarriesWholeKey: true, MayExceedState: true},
-	DeleteMethod:  {BypassesActor: true, FreesMemory: true, IsForAbandoned: true},
-	EraseMethod:   {BypassesActor: true, FreesMemory: true, IsForAbandoned: true},
-	ErasureMethod: {BypassesActor: true, IsForAbandoned: true},
-	ImportMethod:  {HasCommittedBody: true, CarriesWholeKey: true},
-	WatchMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
-		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
-	ReadLogMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
-		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
+	TouchMethod:        {IsUncounted: true},
+	IdleMethod:         {IsUncounted: true, ReadsLocally: true},
+	DueMethod:          {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredWork: true},
+	StampMethod:        {},
+	RestoreMethod:      {IsForRecords: true, IsForAbandoned: true, HasCommittedBody: true, CarriesWholeKey: true, MayExceedState: true},
+	DeleteMethod:       {BypassesActor: true, FreesMemory: true, IsForAbandoned: true},
+	EraseMethod:        {BypassesActor: true, FreesMemory: true, IsForAbandoned: true},
+	ErasureMethod:      {BypassesActor: true, IsForAbandoned: true},
+	ImportMethod:       {HasCommittedBody: true, CarriesWholeKey: true},
+	WatchMethod:        {IsOpenToClients: true, PublicName: "watch", IsWatch: true, OnlyObserves: true},
+	ReadLogMethod:      {IsOpenToClients: true, PublicName: "watch", IsWatch: true, OnlyObserves: true},
 	ReadSegmentMethod:  {IsOpenToClients: true, PublicName: "watch"},
 	ListsSegmentMethod: {IsForAbandoned: true},
 	ImportLogMethod:    {MayExceedState: true},
@@ -177,10 +174,4 @@ func lookUpMethod(name string) Method {
 		return Method{BypassesActor: true}
 	}
 	return Method{}
-}
-
-// AwaitsChange reports whether a request is a long poll, which may wait for a long time in normal
-// operation.
-func (r *Request) AwaitsChange() bool {
-	return MethodOf(r.Method).AwaitsChange
 }
