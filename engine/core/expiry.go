@@ -152,7 +152,7 @@ func (x *expiry) promised(from string, b *protocol.Promise) {
 func (x *expiry) accepted(from string, b *protocol.Accepted) {
 	d := x.byOp[b.Op]
 	isUnfilled := b.Code == protocol.CodeReceiving || b.Code == protocol.CodeStored
-	if d == nil || isUnfilled || !x.reachesQuorum(d, from, b.Code) {
+	if d == nil || isUnfilled || b.Code == protocol.CodeAgreed || !x.reachesQuorum(d, from, b.Code) {
 		return
 	}
 	x.end(d)

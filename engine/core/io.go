@@ -116,7 +116,7 @@ type Effect interface{ IsEffect() }
 //     acknowledged. Each acknowledgement waits for the disk, including the owner's own. If this
 //     member crashes, its activations end with it.
 //   - Release and Released. They concern activations, which are in memory only.
-//   - The answer to a Probe of a key without unwritten changes.
+//   - The answer to a Probe of a key without unwritten changes, and CodeAgreed.
 //   - Load, Spool and Ingest. They are emitted only for keys without unwritten changes.
 //   - Resume.
 func Early(e Effect) bool {

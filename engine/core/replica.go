@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/upgrade"
 )
 
 // replica is the Paxos acceptor role. It handles Prepare, Accept and Confirm requests from owners.
@@ -147,8 +148,19 @@ func (r *replica) accept(m *protocol.Message, s *slot, b *protocol.Accept) {
 		// The owner needs these to send the whole state, or to choose a higher epoch.
 		ans.Key = b.Key
 		ans.Promised = r.copies.effective(s)
+	} else if r.ownerAwaitsAgreement(m, s) {
+		agreed := &protocol.Accepted{Op: b.Op, Key: b.Key, Code: protocol.CodeAgreed}
+		r.cluster.emit(Send{Msg: r.cluster.message(0, m.From, agreed), IsEarly: true})
 	}
 	r.cluster.send(m.From, ans)
+}
+
+// ownerAwaitsAgreement reports whether a commit needs its owner's copy, whose sync would otherwise
+// begin only after that of this member; see proposer.defersOwnCopy.
+func (r *replica) ownerAwaitsAgreement(m *protocol.Message, s *slot) bool {
+	isDeferred := m.Cluster >= upgrade.CommitTimes && m.From != r.env.cfg.Self
+	mayAck := func(id string) bool { return id != m.From && r.cluster.isReady(id) }
+	return isDeferred && r.env.cfg.Durable && !r.cluster.quorum(r.cluster.place(s), W, mayAck)
 }
 
 // acceptCommit applies a commit to the copy. It refuses an epoch below the promise, and skips a

@@ -193,6 +193,8 @@ func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 		o.cluster.send(o.env.cfg.Self, o.proposer.commitOf(a))
 	}
 	switch {
+	case b.Code == protocol.CodeAgreed: // it is only about the time
+		return
 	case b.Code != protocol.CodeNeedFull:
 		o.cluster.noteAnswered(from, b.Op)
 	case a != nil && b.Op != a.op: // the answer to an inquiry

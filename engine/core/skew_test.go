@@ -134,3 +134,41 @@ func TestWriteCommitsWhileItsQuorumSharesTheTime(t *testing.T) {
 		}
 	}
 }
+
+// No disk finishes a sync, so only early messages arrive.
+func TestOwnerStoresDuringSyncOfOnlyOtherReplica(t *testing.T) {
+	for _, c := range []struct {
+		name, down string
+		offset     protocol.Time
+		stores     bool
+	}{{"all up", "", 0, false}, {"one down", "c", 0, true}, {"one down, skewed", "c", -hour, false}} {
+		s := newSkewScene()
+		v := s.placement(3, 1, 0, protocol.Stable, "abc", "abc", c.down, map[string]int{"": 3})
+		v.Cluster = upgrade.CommitTimes
+		for _, id := range s.ids {
+			s.step(id, s.now, &PlacementChanged{Placement: v})
+		}
+		s.dead[c.down] = true
+		s.offsets["a"] = c.offset
+		s.pass(100 * ms)
+		before := s.stamps()[0]
+		isEarly, run := map[protocol.Body]bool{}, s.on
+		s.on = func(id string, x Effect) {
+			if send, ok := x.(*Send); ok {
+				isEarly[send.Msg.Body] = Early(x)
+			}
+			run(id, x)
+		}
+		s.drop = func(m protocol.Message) bool { return !isEarly[m.Body] }
+		s.call("set")
+		s.pass(100 * ms)
+		if got := s.stamps()[0] != before; got != c.stores || len(s.codes) > 0 {
+			t.Errorf("%s: stored = %t with the answers %v, want %t and none", c.name, got, s.codes, c.stores)
+		}
+		s.drop = func(m protocol.Message) bool { return m.From != "a" && !isEarly[m.Body] }
+		s.pass(1000 * ms)
+		if len(s.codes) > 0 {
+			t.Errorf("%s: got the answers %v after only the owner's sync, want none", c.name, s.codes)
+		}
+	}
+}

@@ -193,11 +193,12 @@ const (
 	CodeStored              // replica: it has stored the commit, but does not count, because the key is not filled yet
 	CodeHandedOver          // like CodeMoved, and it has no copy or activation of any key that has moved
 	CodeSkewed              // replica: its cluster time is far from Message.Wall
+	CodeAgreed              // replica: it shares Message.Wall; another answer follows after its sync
 )
 
 func (c Code) String() string {
 	return [...]string{"ok", "unavailable", "unknown-outcome", "overloaded", "rejected", "redirect", "app", "stale",
-		"refused", "need-full", "receiving", "moved", "closing", "collected", "stored", "handed-over", "clock-skew"}[c]
+		"refused", "need-full", "receiving", "moved", "closing", "collected", "stored", "handed-over", "clock-skew", "agreed"}[c]
 }
 
 // Result is the answer to a call.

@@ -341,7 +341,7 @@ func (c *coder) stamp(s *protocol.Stamp) {
 
 func (c *coder) code(v *protocol.Code) {
 	c.u8((*uint8)(v))
-	if *v > protocol.CodeSkewed {
+	if *v > protocol.CodeAgreed {
 		c.fail(ErrCorrupt)
 	}
 }
