@@ -1,6 +1,7 @@
 package whole
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -88,7 +89,7 @@ func (f *featureRun) checkInvoice(x startedInvoice) bool {
 		h, err := invoices[0].Describe(ctx, f.client, x.id)
 		isPaused := h.Status == workflow.Paused && f.rollouts.anySince(x.began.rollouts)
 		if h.Status != workflow.Succeeded && !isPaused {
-			return fmt.Errorf("got %+v, %v", h.Info, err)
+			return cmp.Or(err, fmt.Errorf("got %+v", h.Info))
 		}
 		paid, err := logCall.Ask(ctx, f.client, x.id, "")
 		if err == nil && paid != fmt.Sprint(invoiceAmount, ";") && (paid != "" || !isPaused) {
