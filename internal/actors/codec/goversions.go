@@ -6,22 +6,18 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 
 	"chainmail/internal/actors/schema"
 )
 
-// Go 1.27 has changed the JSON of some types. Pages of either version are read where their bytes tell which
-// one has written them. The other types are refused, here and in schema.TagProblem.
+// Go 1.27 has changed the JSON of some types. Pages and messages of either version are read where their bytes
+// tell which one has written them. The other types are refused, here and in schema.TagProblem.
 
 var textAppenderType = reflect.TypeFor[encoding.TextAppender]()
 
 // tagProblem is the fieldCheck for schema.TagProblem.
 func tagProblem(_ Codec, _ reflect.Type, f reflect.StructField) string { return schema.TagProblem(f) }
-
-// formerName is the fieldCheck that finds the types for which withCurrentNames is needed.
-func formerName(_ Codec, _ reflect.Type, f reflect.StructField) string {
-	return schema.JSONEncoder.TagOf(f).FormerName
-}
 
 // ambiguousType returns why the JSON of t depends on the version of Go, or "".
 func ambiguousType(c Codec, t reflect.Type) string {
@@ -38,49 +34,52 @@ func ambiguousType(c Codec, t reflect.Type) string {
 	}
 	s := schema.JSONEncoder.StructOf(t)
 	for _, f := range s.Fields {
-		if c != JSON || f.Tag.FormerName == "" || decodesItself(t) {
+		if c != JSON || f.Tag.FormerName == "" || HasOwnEncoding(c, t) {
 			continue
 		}
 		wasFlattened := f.IsEmbedded && deref(f.Type).Kind() == reflect.Struct
-		if other := s.Find(f.GoName); wasFlattened || other != nil && other.Name != f.Name {
-			return fmt.Sprintf("Go 1.26 may have ignored the tag of field %s of %s, so its data cannot be told from that of "+
+		isRival := func(o schema.Field) bool {
+			return o.Name != f.Name && (strings.EqualFold(o.Name, f.GoName) || o.Tag.FormerName == f.GoName)
+		}
+		if wasFlattened || slices.ContainsFunc(s.Fields, isRival) {
+			return fmt.Sprintf("Go 1.26 ignores the tag of field %s of %s, so its data cannot be told from that of "+
 				"other fields; if the stored name is %q, give the field another Go name", f.GoName, t, f.Name)
 		}
 	}
 	return ""
 }
 
-// withCurrentNames returns the valid JSON of a t with the fields that have their FormerName renamed. If a struct has
-// both names of a field, Go 1.27 has written it last, and has kept the other one as an unknown field.
+var outlinesWithFormerNames memo[reflect.Type, *outline] // nil for a type without one
+
+// withCurrentNames returns the JSON of a t with the fields that have their FormerName renamed.
 func withCurrentNames(t reflect.Type, b []byte) []byte {
-	var s jsonSyntax
-	for t != nil && t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	class, items := split(s, b)
-	if class == scalarClass || t == nil || decodesItself(t) {
+	o := outlinesWithFormerNames.get(t, func() (o *outline) {
+		if slices.ContainsFunc(encodedTypesIn(JSON, t), hasFormerName) {
+			o, _ = outlineOf(JSON, t)
+		}
+		return o
+	})
+	if o == nil || !json.Valid(b) {
 		return b
 	}
-	if t.Kind() != reflect.Struct || class == listClass {
-		for i := range items { // keys are scalars
-			items[i] = withCurrentNames(elemTypeOf(t), items[i])
-		}
-		return s.join(class, items)
+	return o.rewrite(b, (*outline).rename)
+}
+
+func hasFormerName(t reflect.Type) bool {
+	return anyField(t, func(f reflect.StructField) bool { return tagOf(JSON, f).FormerName != "" })
+}
+
+// rename is the editFunc of withCurrentNames.
+func (o *outline) rename(all []entry) []entry {
+	isNamed := func(name string) func(entry) bool {
+		return func(e entry) bool { return string(o.syntax.name(e.key)) == name }
 	}
-	indexOf := func(name string) int {
-		return slices.IndexFunc(slices.Collect(slices.Chunk(items, 2)), func(e [][]byte) bool { return string(s.name(e[0])) == name })
-	}
-	for _, f := range schema.JSONEncoder.StructOf(t).Fields {
-		if i := 2 * indexOf(f.Tag.FormerName); f.Tag.FormerName != "" && i >= 0 {
-			if indexOf(f.Name) >= 0 {
-				items = slices.Delete(items, i, i+2)
-			} else {
-				items[i], _ = json.Marshal(f.Name)
-			}
-		}
-		if i := 2 * indexOf(f.Name); i >= 0 {
-			items[i+1] = withCurrentNames(f.Type, items[i+1])
+	for former, name := range o.renamed {
+		if slices.ContainsFunc(all, isNamed(name)) { // Go 1.27 has written it last, and kept the other as an unknown field
+			all = slices.DeleteFunc(all, isNamed(former))
+		} else if i := slices.IndexFunc(all, isNamed(former)); i >= 0 {
+			all[i].key, _ = json.Marshal(name)
 		}
 	}
-	return s.join(class, items)
+	return all
 }

@@ -57,6 +57,40 @@ func TestPagesOfEachGoVersionKeepTheirValues(t *testing.T) {
 	}
 }
 
+// Reminders, durable messages and outcomes are stored too.
+func TestMessagesOfGo126KeepTheirValues(t *testing.T) {
+	var got, want taggedItem
+	if err := json.Unmarshal([]byte(itemOfGo127), &want); err != nil {
+		t.Fatal(err)
+	}
+	if err := UnmarshalMessage(JSON, []byte(itemOfGo126), &got); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
+	}
+	m := messageFor[taggedItem](JSON)
+	for body, want := range map[string]string{itemOfGo126: "", `{"Parts":{"a":[{"Tax":1}]}}`: "Parts[][].Tax", `{"Size":1}`: "Size"} {
+		if path := m.Dropped([]byte(body), &got, nil); path != want {
+			t.Errorf("%s: got the dropped field %q, want %q", body, path, want)
+		}
+	}
+}
+
+// checkedItem decodes itself, as a type does that validates its fields. The encoder writes those by their tags.
+type checkedItem struct {
+	Price int `json:"price_€"`
+}
+
+func (c *checkedItem) UnmarshalJSON(text []byte) error {
+	type plain checkedItem
+	return json.Unmarshal(text, (*plain)(c))
+}
+
+func TestTypeThatDecodesItselfKeepsValueOfGo126(t *testing.T) {
+	var got checkedItem
+	if err := PageOf(JSON, reflect.TypeOf(got)).Decode([]byte(`{"Price":250}`), &got); err != nil || got.Price != 250 {
+		t.Errorf("got %+v, %v, want the price 250", got, err)
+	}
+}
+
 type appended int
 
 func (a appended) AppendText(b []byte) ([]byte, error) {
@@ -85,6 +119,12 @@ func TestTypesThatDependOnGoVersionAreRefused(t *testing.T) {
 		{tagged(`json:"it's"`, false), "has a quote", "has a quote"},
 		{tagged(`json:"→"`, false), "cannot be told from", accepted},
 		{tagged(`json:"→"`, true), "cannot be told from", accepted},
+		{tagged(`json:"場所"`, false), accepted, accepted}, // each version of Go obeys a name of letters
+		{tagged(`json:"größe"`, true), accepted, accepted},
+		{reflect.TypeFor[struct {
+			taggedItem
+			Price int `json:"price_£"`
+		}](), "cannot be told from", accepted},
 		{reflect.TypeFor[map[appended]int](), "has AppendText", accepted},
 		{reflect.TypeFor[struct{ json.Number }](), "json.Number is embedded", "json.Number is embedded"},
 	} {

@@ -2,7 +2,6 @@ package codec
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -51,7 +50,7 @@ func (p *Page) split(page []byte) (a *annotation, value []byte, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("decode its annotation: %w", err)
 	}
-	if p.hasFormerNames && json.Valid(value) {
+	if p.layout.codec == JSON {
 		value = withCurrentNames(p.layout.t, value)
 	}
 	return a, value, nil

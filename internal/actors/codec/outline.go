@@ -21,7 +21,8 @@ type outline struct {
 	array  *arrayOutline
 	fields map[string]*fieldOutline // of a struct, by their encoded names
 	// folded has the fields by their names in lower case. It lacks some if two differ only in case.
-	folded map[string]*fieldOutline
+	folded  map[string]*fieldOutline
+	renamed map[string]string // the names of fields by their schema.Tag.FormerName
 }
 
 // fieldOutline is one field of a struct's outline.
@@ -111,6 +112,7 @@ func (b *outlineBuilder) addFields(o *outline, t reflect.Type) {
 	}
 	o.fields = map[string]*fieldOutline{}
 	o.folded = map[string]*fieldOutline{}
+	o.renamed = map[string]string{}
 	for _, field := range StructOf(b.codec, t).Fields {
 		name, t := field.Name, field.Type
 		f := &fieldOutline{outline: b.build(t)}
@@ -123,6 +125,9 @@ func (b *outlineBuilder) addFields(o *outline, t reflect.Type) {
 		}
 		o.fields[name] = f
 		o.folded[strings.ToLower(name)] = f
+		if field.Tag.FormerName != "" {
+			o.renamed[field.Tag.FormerName] = name
+		}
 		looksSet := f.zero != nil && !looksUnset(o.syntax, f.zero)
 		b.isAmbiguous = b.isAmbiguous || !f.isStruct && (looksSet || b.mayLookUnset(t))
 	}
@@ -212,7 +217,7 @@ func (o *outline) field(key []byte) *fieldOutline {
 	if f := o.fields[string(name)]; f != nil || o.syntax != (jsonSyntax{}) {
 		return f
 	}
-	return o.folded[strings.ToLower(string(name))]
+	return cmp.Or(o.folded[strings.ToLower(string(name))], o.fields[o.renamed[string(name)]])
 }
 
 // dropped returns the path of a set field in b that the type lacks, such as "Items[].Price", or "". It

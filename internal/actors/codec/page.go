@@ -13,11 +13,10 @@ import (
 // Page stores the values of one type in pages: a field of a state, or the entries of a container. Such a value
 // must be the same in memory as after it was decoded. See annotation.
 type Page struct {
-	codec          Codec
-	layout         *layout
-	hasCache       bool // the value has fields that are not stored
-	hasFormerNames bool // see withCurrentNames
-	isMessage      bool // see messagePage
+	codec     Codec
+	layout    *layout
+	hasCache  bool // the value has fields that are not stored
+	isMessage bool // see messagePage
 }
 
 // PageOf returns the Page for values of type t, which Problem has accepted.
@@ -29,9 +28,7 @@ func PageOf(c Codec, t reflect.Type) *Page {
 		}
 		return ""
 	}
-	return &Page{codec: c, layout: layoutOf(base, t),
-		hasCache:       fieldProblem(base, t, isCache) != "",
-		hasFormerNames: base == JSON && fieldProblem(base, t, formerName) != ""}
+	return &Page{codec: c, layout: layoutOf(base, t), hasCache: fieldProblem(base, t, isCache) != ""}
 }
 
 // baseFor returns the codec whose rules c applies to a t: CBOR, JSON, or nil if they are not known.

@@ -5,6 +5,9 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode"
+
+	"golang.org/x/text/unicode/rangetable"
 )
 
 // An Encoder has rules for the tags of fields. Its value is the key of its tags.
@@ -20,8 +23,7 @@ const (
 type Tag struct {
 	Name      string // "" if it sets none
 	IsIgnored bool   // it is "-"
-	// FormerName is the Go name of the field if JSON may have used that in place of Name. Go 1.26 ignores a name with a
-	// sign, a mark, or a letter that it does not know. Unicode tables change, so all names beyond ASCII count.
+	// FormerName is the Go name of the field if the JSON of Go 1.26 has that in place of Name.
 	FormerName string
 	options    string
 }
@@ -35,10 +37,17 @@ func (e Encoder) TagOf(f reflect.StructField) Tag {
 	}
 	name, options, _ := strings.Cut(text, ",")
 	t := Tag{Name: name, IsIgnored: text == "-", options: options}
-	if name != f.Name && strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r > '~' }) {
+	if name != f.Name && strings.ContainsFunc(name, isInvalidInGo126) {
 		t.FormerName = f.Name
 	}
 	return t
+}
+
+// isInvalidInGo126 reports whether Go 1.26 ignores a name with r. Beyond ASCII, it takes only the letters and digits
+// of Unicode 15. TagProblem refuses the quotes.
+func isInvalidInGo126(r rune) bool {
+	isKnown := unicode.In(r, unicode.Letter, unicode.Digit) && unicode.Is(rangetable.Assigned("15.0.0"), r)
+	return !isKnown && (r < ' ' || r > '~')
 }
 
 // Has reports whether t has an option.
