@@ -382,7 +382,20 @@ func encodeValue(v any) (string, error) {
 	}
 	b, err := codec.MarshalMessage(codec.CBOR, v)
 	if err == nil {
-		b = fieldsOf(actor.CBOR, v).Mark(b)
+		b = codec.MessageOf(codec.CBOR, reflect.TypeOf(v).Elem()).Mark(b)
 	}
 	return string(b), cmp.Or(err, checkSize(b))
+}
+
+// decodeValue decodes a stored value into v, with the codec of the actor type d. It fails if that drops a set field.
+// This program may have removed the field, or may be a rollback. The two look the same, so the run must wait.
+func decodeValue(d *host.Type, encoded string, v any) error {
+	if err := d.Decode([]byte(encoded), v); err != nil || codec.Base(d.Codec) == nil {
+		return err
+	}
+	isRetired := func(string) bool { return false } // unlike nil, it lets Protobuf drop a reserved number
+	if path := codec.MessageOf(d.Codec, reflect.TypeOf(v).Elem()).Dropped([]byte(encoded), v, isRetired); path != "" {
+		return protocol.Errorf(protocol.AppUnavailable, "the value sets the field %.128q, which this member lacks", path)
+	}
+	return nil
 }

@@ -49,14 +49,6 @@ func (a *annotation) withPart(name string, part *annotation) *annotation {
 	return a
 }
 
-// part returns a part of a, or nil. a may be nil.
-func (a *annotation) part(name string) *annotation {
-	if a == nil {
-		return nil
-	}
-	return a.Parts[name]
-}
-
 // entryName returns the key of a map's entry: its encoding in CBOR, or its text in JSON.
 func (l *layout) entryName(key reflect.Value) (string, error) {
 	var b []byte

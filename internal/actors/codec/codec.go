@@ -75,14 +75,6 @@ func (c jsonCodec) Unmarshal(data []byte, v any) error {
 	return json.Unmarshal(bytes.Clone(data), v)
 }
 
-// marshalUnchecked encodes v with c, which is CBOR or JSON. v must not contain itself.
-func marshalUnchecked(c Codec, v any) ([]byte, error) {
-	if c == JSON {
-		return json.Marshal(v)
-	}
-	return cborEncoder.Marshal(v)
-}
-
 type protobuf struct{}
 
 func (protobuf) Marshal(v any) ([]byte, error) {

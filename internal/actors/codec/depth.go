@@ -2,6 +2,7 @@ package codec
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"slices"
@@ -15,21 +16,26 @@ const maxDepth = 1000
 // be decoded could never be loaded again. For most types, Problem has already verified this
 // statically. Values with interfaces or recursive types get a depth check and a trial decode.
 func marshalChecked(c Codec, v any) ([]byte, error) {
-	p := reflect.ValueOf(v)
-	if !p.IsValid() || !mayBeDeep(c, p.Type()) {
-		return marshalUnchecked(c, v)
+	t := reflect.TypeOf(v)
+	b, err := marshalWithoutTrial(c, v)
+	if err != nil || t == nil || !mayBeDeep(c, t) {
+		return b, err
 	}
-	if err := checkValue(c, p, maxDepth); err != nil {
-		return nil, fmt.Errorf("%s %w", p.Type(), err)
-	}
-	b, err := marshalUnchecked(c, v)
-	if err != nil {
-		return nil, err
-	}
-	if err := c.Unmarshal(b, reflect.New(p.Type()).Interface()); err != nil {
-		return nil, fmt.Errorf("%s could not be decoded again: %w", p.Type(), err)
+	if err := c.Unmarshal(b, reflect.New(t).Interface()); err != nil {
+		return nil, fmt.Errorf("%s %w: %w", t, errUndecodable, err)
 	}
 	return b, nil
+}
+
+// marshalWithoutTrial is marshalChecked without the trial decode. c is CBOR or JSON.
+func marshalWithoutTrial(c Codec, v any) ([]byte, error) {
+	if err := checkValue(c, reflect.ValueOf(v), maxDepth); err != nil {
+		return nil, fmt.Errorf("%T %w", v, err)
+	}
+	if c == JSON {
+		return json.Marshal(v)
+	}
+	return cborEncoder.Marshal(v)
 }
 
 // checkValue returns an error if v is nested too deeply to encode, or if a value in an interface

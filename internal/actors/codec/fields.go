@@ -80,6 +80,12 @@ func anyField(t reflect.Type, match func(reflect.StructField) bool) bool {
 	return t.Kind() == reflect.Struct && slices.ContainsFunc(slices.Collect(t.Fields()), match)
 }
 
+// anyFieldWithin is anyField for all structs that c visits when it encodes a t.
+func anyFieldWithin(c Codec, t reflect.Type, match func(reflect.StructField) bool) bool {
+	hasMatch := func(t reflect.Type) bool { return !HasOwnEncoding(c, t) && anyField(t, match) }
+	return slices.ContainsFunc(encodedTypesIn(c, t), hasMatch)
+}
+
 // deref returns the type that t points to, or t if it is not a pointer.
 func deref(t reflect.Type) reflect.Type {
 	if t.Kind() == reflect.Pointer {

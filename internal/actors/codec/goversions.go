@@ -54,7 +54,7 @@ var outlinesWithFormerNames memo[reflect.Type, *outline] // nil for a type witho
 // withCurrentNames returns the JSON of a t with the fields that have their FormerName renamed.
 func withCurrentNames(t reflect.Type, b []byte) []byte {
 	o := outlinesWithFormerNames.get(t, func() (o *outline) {
-		if slices.ContainsFunc(encodedTypesIn(JSON, t), hasFormerName) {
+		if anyFieldWithin(JSON, t, func(f reflect.StructField) bool { return tagOf(JSON, f).FormerName != "" }) {
 			o, _ = outlineOf(JSON, t)
 		}
 		return o
@@ -63,10 +63,6 @@ func withCurrentNames(t reflect.Type, b []byte) []byte {
 		return b
 	}
 	return o.rewrite(b, (*outline).rename)
-}
-
-func hasFormerName(t reflect.Type) bool {
-	return anyField(t, func(f reflect.StructField) bool { return tagOf(JSON, f).FormerName != "" })
 }
 
 // rename is the editFunc of withCurrentNames.

@@ -48,6 +48,13 @@ func NewMessage(c Codec, t reflect.Type) *Message {
 	return m
 }
 
+var messages memo[codecType, *Message]
+
+// MessageOf is NewMessage with a cache. c must be built in, because a custom codec may not be comparable.
+func MessageOf(c Codec, t reflect.Type) *Message {
+	return messages.get(codecType{c, t}, func() *Message { return NewMessage(c, t) })
+}
+
 // Mark rewrites a message that the codec has just encoded, so that it shows which fields are set. It
 // marks those that only look unset, such as a pointer to 0. It leaves out those that only look set,
 // such as a zero UUID. Decoders notice neither. Most messages have no such field, and stay as they are.

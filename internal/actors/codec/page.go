@@ -22,13 +22,10 @@ type Page struct {
 // PageOf returns the Page for values of type t, which Problem has accepted.
 func PageOf(c Codec, t reflect.Type) *Page {
 	base := baseFor(c, t)
-	isCache := func(_ Codec, _ reflect.Type, f reflect.StructField) string {
-		if f.Tag.Get("page") == "-" || f.Type.Kind() == reflect.Func || f.Type.Kind() == reflect.Chan {
-			return "is not stored"
-		}
-		return ""
+	isCache := func(f reflect.StructField) bool {
+		return f.Tag.Get("page") == "-" || f.Type.Kind() == reflect.Func || f.Type.Kind() == reflect.Chan
 	}
-	return &Page{codec: c, layout: layoutOf(base, t), hasCache: fieldProblem(base, t, isCache) != ""}
+	return &Page{codec: c, layout: layoutOf(base, t), hasCache: anyFieldWithin(base, t, isCache)}
 }
 
 // baseFor returns the codec whose rules c applies to a t: CBOR, JSON, or nil if they are not known.
@@ -133,14 +130,10 @@ func (p *Page) encode(v reflect.Value) (e encoded, err error) {
 
 // marshal is like Codec.Marshal, but skips the trial decode of marshalChecked. encode decodes where that is needed.
 func (p *Page) marshal(v reflect.Value) (b []byte, err error) {
-	ptr := v.Addr()
-	c := p.layout.codec
-	if c == nil {
-		b, err = p.codec.Marshal(ptr.Interface())
-	} else if err = checkValue(c, ptr, maxDepth); err != nil {
-		err = fmt.Errorf("%s %w", ptr.Type(), err)
+	if c := p.layout.codec; c != nil {
+		b, err = marshalWithoutTrial(c, v.Addr().Interface())
 	} else {
-		b, err = marshalUnchecked(c, ptr.Interface())
+		b, err = p.codec.Marshal(v.Addr().Interface())
 	}
 	if b == nil { // nil would remove the page
 		b = []byte{}

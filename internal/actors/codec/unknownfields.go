@@ -47,6 +47,11 @@ type annotated struct {
 	value      []byte
 }
 
+// part returns the named field or element of a, whose encoding is value.
+func (a annotated) part(name string, value []byte) annotated {
+	return annotated{a.annotation.orEmpty().Parts[name], value}
+}
+
 // KeepUnknown returns page with the fields of its predecessor old that only a newer program knows, and with
 // their annotations. m is the result of MergerOf for the type of p, or nil.
 func (p *Page) KeepUnknown(m *Merger, old, page []byte) []byte {
@@ -151,7 +156,7 @@ func (m *Merger) mergeObject(t reflect.Type, old, now annotated) annotated {
 			after[name] = was
 			isChanged = true
 		case isKept: // otherwise the handler has cleared it, and it must not come back
-			part := m.merge(was.t, annotated{old.annotation.part(name), was.value}, annotated{now.annotation.part(name), is.value})
+			part := m.merge(was.t, old.part(name, was.value), now.part(name, is.value))
 			now.annotation = now.annotation.withPart(name, part.annotation)
 			after[name] = member{is.key, part.value, is.t}
 			isChanged = isChanged || !bytes.Equal(part.value, is.value)
@@ -202,8 +207,8 @@ func (m *Merger) mergeList(elem reflect.Type, old, now annotated) annotated {
 		}
 		for k, i := range to {
 			name := strconv.Itoa(i)
-			was := annotated{old.annotation.part(strconv.Itoa(from[k])), before[from[k]]}
-			now.annotation = now.annotation.withPart(name, m.merge(elem, was, annotated{now.annotation.part(name), after[i]}).annotation)
+			was := old.part(strconv.Itoa(from[k]), before[from[k]])
+			now.annotation = now.annotation.withPart(name, m.merge(elem, was, now.part(name, after[i])).annotation)
 			after[i] = was.value
 		}
 	}
@@ -254,10 +259,9 @@ func (m *Merger) droppedInList(elem reflect.Type, old, b []byte) (path string) {
 		gone[string(data)]--
 		hasNew = hasNew || gone[string(data)] < 0
 	}
-	fields := NewMessage(m.codec, elem)
 	for _, data := range before {
 		if hasNew && gone[string(data)] > 0 {
-			path = cmp.Or(path, fields.Dropped(data, nil, nil))
+			path = cmp.Or(path, MessageOf(m.codec, elem).Dropped(data, nil, nil))
 		}
 	}
 	return path

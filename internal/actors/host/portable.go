@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/codec"
@@ -245,7 +244,7 @@ func (f *ShownField) exported() (json.RawMessage, error) {
 // ifReadable returns text, or nil if the reader of a file would refuse it. A json.RawMessage may have invalid text,
 // and two keys of a Go map may get the same name.
 func ifReadable(text json.RawMessage) json.RawMessage {
-	if _, err := parseAs[json.RawMessage](text); err != nil || !utf8.Valid(text) {
+	if _, err := parseAs[json.RawMessage](text); err != nil {
 		return nil
 	}
 	return text
@@ -258,7 +257,7 @@ func (f *ShownField) survives(text json.RawMessage) bool {
 	}
 	again := *f
 	again.pages = map[string][]byte{}
-	if text == nil || !utf8.Valid(text) || again.parse(text, f.first()) != nil {
+	if text == nil || again.parse(text, f.first()) != nil {
 		return false
 	}
 	names, againNames, t := []string{f.field.name}, []string{f.field.name}, f.goType()

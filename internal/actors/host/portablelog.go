@@ -10,7 +10,6 @@ import (
 	"math"
 	"slices"
 	"time"
-	"unicode/utf8"
 
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/due"
@@ -116,7 +115,7 @@ func (l *Log) Export(e logs.Entry) (PortableEntry, error) {
 			return err
 		}
 		again, err := l.field.encodeElem(out.Value)
-		isParsed := out.Value != nil && utf8.Valid(out.Value) && err == nil
+		isParsed := out.Value != nil && err == nil
 		if !isParsed || !l.d.isSameValue(&l.field, l.field.elem, e.Value, again) {
 			out.Value = ifReadable(out.Value)
 			out.Stored = append([]byte{}, e.Value...)
