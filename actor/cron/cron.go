@@ -80,7 +80,7 @@ func Schedule[Req, Resp any](ctx context.Context, a actor.Asker, name, expressio
 		return err
 	}
 	j := Job{Expression: expression, Zone: zone, Type: r.Type, Key: key, Method: r.Method,
-		Body: calls.Sendable(calls.Of(a).Placement(), r.Body), StartsRun: host.MethodOf(m).StartsRun()}
+		Body: calls.Sendable(calls.Of(a).Placement(), r.Type, r.Body), StartsRun: host.MethodOf(m).StartsRun()}
 	if len(j.Body) == 0 { // a zero message of Protobuf, which would count as missing
 		j.Message, err = codec.MarshalJSON(&req)
 		if err != nil {
@@ -142,7 +142,7 @@ func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 	if err != nil {
 		return next, err
 	}
-	s.Body = t.Sendable(j.Body)
+	s.Body = calls.Sendable(calls.Of(t.Node()).Placement(), j.Type, j.Body)
 	s.Job = j
 	// Watches and listings show s.Job, and the body may have fields that JSON hides.
 	s.Job.Body = nil

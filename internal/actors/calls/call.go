@@ -126,19 +126,12 @@ func FromRequest(r *rpc.Request) (Call, error) {
 	return Call{Request: q, Idempotent: !r.ReadOnly, ReadOnly: r.ReadOnly}, nil
 }
 
-// Sendable returns an encoded message in the form that all members of the cluster can decode.
-func Sendable(p *membership.Placement, body []byte) []byte {
-	if p.Cluster() < upgrade.AnnotatedMessages {
+// Sendable returns an encoded message of the named actor type in the form that all members of the cluster can decode.
+func Sendable(p *membership.Placement, typ string, body []byte) []byte {
+	if p.Cluster() < upgrade.AnnotatedMessages && typ != kinds.KV { // its values are any bytes
 		return codec.WithoutAnnotation(body)
 	}
 	return body
-}
-
-// MakeSendable applies Sendable to the body of c.
-func (c *Call) MakeSendable(p *membership.Placement) {
-	if c.Key.Type != kinds.KV { // its values are any bytes
-		c.Body = Sendable(p, c.Body)
-	}
 }
 
 // Public converts the internal result of a call into the rpc.Result that applications get.

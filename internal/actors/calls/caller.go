@@ -101,7 +101,7 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ protocol.Result, err error) 
 	e := exchanges.Get().(*exchange)
 	defer func() { *e = exchange{}; exchanges.Put(e) }()
 	e.Call = c
-	e.MakeSendable(x.Placements.Placement())
+	e.Body = Sendable(x.Placements.Placement(), c.Key.Type, c.Body)
 	e.handler, _ = ctx.Value(HandlerKey{}).(Handler)
 	e.IsFromActor = e.handler != nil
 	// A handler does not wait for a one-way call, so that call cannot cause a deadlock.

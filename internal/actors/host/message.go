@@ -41,7 +41,9 @@ func (m *Method) EncodeAnswer(ctx context.Context, v any) ([]byte, error) {
 }
 
 // Sendable returns an encoded message in the form that all members of the cluster can decode.
-func (t *Turn) Sendable(body []byte) []byte { return calls.Sendable(t.i.h.placement(), body) }
+func (t *Turn) Sendable(body []byte) []byte {
+	return calls.Sendable(t.i.h.placement(), t.i.d.Name, body)
+}
 
 // reserveDecoded takes memory for decoding a message from outside the program, or refuses the message. The caller
 // must release the returned bytes.

@@ -74,7 +74,7 @@ func Send(ctx context.Context, c calls.Call, o SendOptions) error {
 	case o.Delay < 0:
 		return rejected(&c, "the delay is %s; it must not be negative", o.Delay)
 	}
-	c.MakeSendable(t.i.h.placement())
+	c.Body = calls.Sendable(t.i.h.placement(), c.Key.Type, c.Body)
 	m := messages.Message{To: c.Key, Method: c.Method, Body: c.Body, TTL: c.TTL, Tag: o.Tag, IsExternal: c.IsExternal}
 	if o.Delay > 0 {
 		m.At = t.i.h.Now().Add(o.Delay)
