@@ -10,8 +10,8 @@
 //	depth.go            checks values with interfaces or recursive types each time they are encoded
 //	unknownfields.go    preserves fields that only a newer program knows
 //	message.go          finds the set fields of a message, whichever program has encoded it
-//	messagepage.go      encodes a message as a page, so that it keeps what a state keeps
 //	messagejson.go      the same for JSON with fields that this program lacks
+//	messagepage.go      encodes a message as a page, so that it keeps what a state keeps
 //	outline.go          where the encoding of a type has fields, and which of them are set
 //	syntax.go           takes CBOR and JSON apart without decoding them
 //	json.go             JSON for people, and for callers that are not Go programs

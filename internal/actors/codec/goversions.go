@@ -16,9 +16,6 @@ import (
 
 var textAppenderType = reflect.TypeFor[encoding.TextAppender]()
 
-// tagProblem is the fieldCheck for schema.TagProblem.
-func tagProblem(_ Codec, _ reflect.Type, f reflect.StructField) string { return schema.TagProblem(f) }
-
 // ambiguousType returns why the JSON of t depends on the version of Go, or "".
 func ambiguousType(c Codec, t reflect.Type) string {
 	if c == JSON && implements(t, textAppenderType) && !encodesItself(c, t) {

@@ -67,7 +67,11 @@ func TestMessagesOfGo126KeepTheirValues(t *testing.T) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
 	m := messageFor[taggedItem](JSON)
-	for body, want := range map[string]string{itemOfGo126: "", `{"Parts":{"a":[{"Tax":1}]}}`: "Parts[][].Tax", `{"Size":1}`: "Size"} {
+	for body, want := range map[string]string{
+		itemOfGo126:                   "",
+		`{"Parts":{"a":[{"Tax":1}]}}`: "Parts[][].Tax",
+		`{"Size":1}`:                  "Size",
+	} {
 		if path := m.Dropped([]byte(body), &got, nil); path != want {
 			t.Errorf("%s: got the dropped field %q, want %q", body, path, want)
 		}

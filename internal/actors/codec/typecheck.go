@@ -212,5 +212,6 @@ func Problem(codec Codec, t reflect.Type) string {
 	case isBinaryCodec(codec) && writesBinary(target) != readsBinary(target):
 		return fmt.Sprintf("%s has only one of MarshalBinary and UnmarshalBinary; both are needed", target)
 	}
+	tagProblem := func(_ Codec, _ reflect.Type, f reflect.StructField) string { return schema.TagProblem(f) }
 	return cmp.Or(fieldProblem(c, t, tagProblem), encodingProblem(c, t, nil), lostField(c, t))
 }
