@@ -335,3 +335,68 @@ func TestWatchAllAnyPrefix(t *testing.T) {
 		}
 	})
 }
+
+// Only one of three replicas has the type and an interceptor, so the others would be a majority without it.
+func TestScansPassInterceptorsOfMembersWithTheData(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var isBanned atomic.Bool
+		var lists atomic.Int64
+		c := chainmailtest.New(t, chainmailtest.Options{Config: func(i int, cfg *chainmail.Config) {
+			if i != 0 {
+				return
+			}
+			cfg.Types = []actor.Registered{rooms}
+			cfg.Incoming = []rpc.Interceptor{func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
+				if m == (rpc.Message{Type: "room", Key: "counted*", Method: "watch"}) {
+					lists.Add(1)
+				}
+				if isBanned.Load() && actor.Metadata(ctx)["user"] == "eve" {
+					return fmt.Errorf("%w: %w", rpc.ErrRejected, errBanned)
+				}
+				return next(ctx)
+			}}
+		}})
+		eve := actor.WithMetadata(within(t, time.Hour), map[string]string{"user": "eve"})
+		write := func() {
+			if _, err := post.Ask(t.Context(), c.Node(0), "r", posting{Lines: []string{"x"}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		wantBan := func(what string, err error) {
+			t.Helper()
+			if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), errBanned.Error()) {
+				t.Errorf("%s: got %v, want the ban", what, err)
+			}
+		}
+		write()
+		for name, a := range map[string]actor.Asker{"gateway": c.Node(1), "client": c.Client()} {
+			for _, isIdle := range []bool{false, true} {
+				isBanned.Store(false)
+				ctx, cancel := context.WithTimeout(eve, 6*time.Second) // before the periodic listing
+				next, stop := iter.Pull2(rooms.WatchAll(ctx, a, ""))
+				if e, err, _ := next(); err != nil || e.Key != "r" {
+					t.Fatalf("%s: got %+v, %v, want the room", name, e, err)
+				}
+				isBanned.Store(true)
+				if !isIdle {
+					time.Sleep(time.Second) // the polls are waiting
+					write()
+				}
+				_, err, _ := next()
+				if err == nil && name == "client" { // it may call member 0, which checks its own poll before the wait
+					_, err, _ = next()
+				}
+				wantBan(name+", running WatchAll", err)
+				stop()
+				cancel()
+			}
+			wantBan(name+", WatchAll", firstError(rooms.WatchAll(eve, a, "")))
+			wantBan(name+", List", firstError(rooms.List(eve, a, "")))
+		}
+		for i := range 2 {
+			if err := firstError(rooms.List(t.Context(), c.Node(i), "counted")); err != nil || lists.Swap(0) != 1 {
+				t.Errorf("member %d: got %v, want a listing that passes the interceptor once", i, err)
+			}
+		}
+	})
+}

@@ -87,10 +87,10 @@ type Message struct{ Type, Key, Method string }
 // interceptor must return an error. The changes of a handler are undone if its interceptor returns
 // an error. It must not return while next is running.
 //
-// A watcher sends a message with the method "watch" each time it polls for changes. So does
-// each page of actor.Type.List. For these and
-// WatchAll, Message.Key is the prefix followed by "*", and allowing the message grants access to all keys
-// with that prefix. A query of a secondary index has the method "find:INDEX" and the key "*". Timers,
+// A watcher sends a message with the method "watch" each time it polls for changes. So does each page of
+// actor.Type.List. For these and WatchAll, Message.Key is the prefix followed by "*", and allowing the message
+// grants access to all keys with that prefix. A query of a secondary index has the method "find:INDEX" and
+// the key "*". These three pass the Incoming interceptors of each member that they read from. Timers,
 // reminders and actor.Self.Do are not intercepted. For actor.Send, the Outgoing interceptors run in the
 // sending handler, and the Incoming ones at each attempt to run the message.
 //

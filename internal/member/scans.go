@@ -21,8 +21,9 @@ import (
 var requestChanges = peer.Request[changesQuery, []byte]{Kind: 0x60, Name: "changes", From: peer.Listed}
 
 type changesQuery struct {
-	Prefix protocol.Key
-	After  changes.Cursor
+	Prefix           protocol.Key
+	After            changes.Cursor
+	Sender, Metadata string // for the interceptors; older members send neither
 }
 
 // router dispatches the calls that are made on this member. It serves scans, which list or watch
@@ -91,7 +92,8 @@ func (e *env) scan(ctx context.Context, q *protocol.Request) protocol.Result {
 		body, failure = e.answerScan(ctx, q)
 		return failure
 	})
-	if failure != nil {
+	isPassedOn := calls.AppCode(failure) != 0 && r.Code != protocol.CodeOK // from another member's interceptor
+	if failure != nil && !isPassedOn {
 		r = e.Caller.Refusal(failure)
 	} else if r.Code == protocol.CodeOK {
 		r.Body = body
@@ -103,7 +105,11 @@ func (e *env) scan(ctx context.Context, q *protocol.Request) protocol.Result {
 func (e *env) answerScan(ctx context.Context, q *protocol.Request) ([]byte, error) {
 	if q.Method == protocol.ChangesMethod {
 		if member, after, ok := calls.ParseChangesQuery(q.Body); ok {
-			return e.pollMember(ctx, member, q.Key, after)
+			b, err := requestChanges.Call(ctx, e.To(member), changesQuery{Prefix: q.Key, After: after, Sender: e.ID, Metadata: q.Metadata})
+			if err != nil {
+				return nil, &rpc.Error{Class: rpc.ErrUnavailable, Text: fmt.Sprintf("poll member %.64s: %.256v", member, err)}
+			}
+			return b, nil
 		}
 	} else if list, ok := calls.ParseListQuery(q); ok {
 		if q.IsExternal {
@@ -117,20 +123,19 @@ func (e *env) answerScan(ctx context.Context, q *protocol.Request) ([]byte, erro
 	return nil, &rpc.Error{Class: rpc.ErrRejected, Text: fmt.Sprintf("cannot decode the query of %d bytes", len(q.Body))}
 }
 
-func (e *env) pollMember(ctx context.Context, member string, prefix protocol.Key, after changes.Cursor) ([]byte, error) {
-	b, err := requestChanges.Call(ctx, e.To(member), changesQuery{prefix, after})
-	if err != nil {
-		return nil, &rpc.Error{Class: rpc.ErrUnavailable, Text: fmt.Sprintf("poll member %.64s: %.256v", member, err)}
-	}
-	return b, nil
-}
-
 // answerPoll answers requestChanges.
 func (e *env) answerPoll(ctx context.Context, q changesQuery) ([]byte, error) {
 	if n := len(q.Prefix.Type) + len(q.Prefix.Name); n > 2*protocol.DefaultName { // the prefix is kept for a while
 		return nil, fmt.Errorf("the prefix of a poll has %d bytes, which no key can have", n)
 	}
-	return e.Changes.Poll(ctx, q.Prefix, q.After), nil
+	batch := e.Changes.Poll(ctx, q.Prefix, q.After)
+	if q.Sender != "" && q.Sender != e.ID { // after the wait, so that a new ban counts; the sender has run its own
+		call := &protocol.Request{Key: q.Prefix, Method: protocol.ChangesMethod, Metadata: q.Metadata}
+		if r := e.Host.Intercept(call, func() error { return nil }); r.Code != protocol.CodeOK {
+			return nil, fmt.Errorf("refused: %s", r.Text) // the watcher then lists the keys, and ends with that refusal
+		}
+	}
+	return batch, nil
 }
 
 // maxClientLists is the maximum number of key listings that run at once for one client connection.

@@ -55,7 +55,7 @@ func (r *Scanner) List(ctx context.Context, q raw.ListQuery) (raw.ListPage, erro
 // unavailable until a majority of every key's replicas has built the index.
 func (r *Scanner) Scan(ctx context.Context, q calls.ListQuery) (raw.ListPage, error) {
 	list := listQuery{ListQuery: raw.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit},
-		index: protocol.ByName}
+		index: protocol.ByName, method: q.Method, metadata: q.Metadata}
 	if q.Index != "" {
 		list.index = protocol.ByTerm
 		list.secondary = q.Index
@@ -77,10 +77,11 @@ func (r *Scanner) Scan(ctx context.Context, q calls.ListQuery) (raw.ListPage, er
 // index must be in name order.
 type listQuery struct {
 	raw.ListQuery
-	index     protocol.Index
-	secondary string // with protocol.ByTerm: the name of the secondary index
-	before    string // see protocol.CopyQuery
-	direction protocol.Direction
+	index            protocol.Index
+	secondary        string // with protocol.ByTerm: the name of the secondary index
+	before           string // see protocol.CopyQuery
+	direction        protocol.Direction
+	method, metadata string // see copiesQuery
 }
 
 func (r *Scanner) list(ctx context.Context, q listQuery) (out raw.ListPage, err error) {
@@ -316,7 +317,7 @@ func (r *Scanner) askAll(ctx context.Context, c *listAttempt, q listQuery) error
 		CopyQuery: protocol.CopyQuery{Index: q.index, Type: q.Type, Prefix: q.Prefix, Mark: mark,
 			After: q.After, Before: q.before, Limit: q.Limit, Direction: q.direction, Without: skipped},
 		MaxBytes: max(calls.MaxPageBytes/max(len(ids), 1), minAnswerBytes),
-		IsBackup: q.Backup,
+		IsBackup: q.Backup, Sender: r.ID, Method: q.method, Metadata: q.metadata,
 	}
 	return r.askMajorities(ctx, c, ids, func(ctx context.Context, id string) (*copyList, error) {
 		answer, err := requestCopies.Call(ctx, r.Peers.To(id), query)
@@ -327,7 +328,7 @@ func (r *Scanner) askAll(ctx context.Context, c *listAttempt, q listQuery) error
 		for _, x := range answer.Copies {
 			list.copies[x.Name] = replicaCopy{x.Stamp, x.Pages.unpack()}
 		}
-		return list, err
+		return list, cmp.Or(err, calls.ResultError(protocol.Key{Type: q.Type, Name: q.Prefix + "*"}, "list", &answer.Refusal))
 	})
 }
 
@@ -364,6 +365,8 @@ func (r *Scanner) askEach(ctx context.Context, c *listAttempt, ids []string, ask
 		case errors.Is(err, engine.ErrClosed) || errors.Is(err, transport.ErrClosed):
 			// This member is closing. One that has left the ring does not ask its own engine, only the transport.
 			return rpc.ErrClosed
+		case calls.AppCode(err) != 0: // an interceptor has refused, which a majority must not overrule
+			return err
 		case err != nil:
 			// The others may still form majorities. The caller checks that.
 			r.unresponsive.Store(id, time.Now().Add(unresponsiveTTL))
@@ -545,8 +548,9 @@ func (c *listAttempt) agreed(name string, sets [][]string) (have replicaCopy, me
 // copiesQuery asks a member for its part of a listing.
 type copiesQuery struct {
 	protocol.CopyQuery
-	MaxBytes int // of the answer, which has at least one copy
-	IsBackup bool
+	MaxBytes                 int // of the answer, which has at least one copy
+	IsBackup                 bool
+	Sender, Method, Metadata string // for the interceptors; no method: it is not an application's call
 }
 
 // copiesAnswer has the matching copies that one member stores, in the order of the query.
@@ -556,6 +560,7 @@ type copiesAnswer struct {
 	More      bool
 	Next      string // with More: the list continues after this name
 	Copies    []listedCopy
+	Refusal   protocol.Result // of an interceptor, in place of all the rest
 }
 
 type listedCopy struct {
@@ -570,6 +575,12 @@ const maxListedCopies = 1 << 16
 func (r *Scanner) localCopies(ctx context.Context, q copiesQuery) (out copiesAnswer, _ error) {
 	if q.Index >= protocol.Indexes || q.Direction > protocol.Backward || q.Limit < 1 {
 		return out, errBadRequest
+	}
+	if q.Method != "" && q.Sender != r.ID { // the sender's own interceptors run around the whole scan
+		call := &protocol.Request{Key: protocol.Key{Type: q.Type, Name: q.Prefix}, Method: q.Method, Metadata: q.Metadata}
+		if refusal := r.Host.Intercept(call, func() error { return nil }); refusal.Code != protocol.CodeOK {
+			return copiesAnswer{Refusal: refusal}, nil
+		}
 	}
 	maxCopies, maxBytes := min(q.Limit, maxListedCopies), min(q.MaxBytes, maxAnswerBytes)
 	var reads []protocol.FillState

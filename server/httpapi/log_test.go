@@ -257,6 +257,50 @@ func TestLastEntriesOfALogThatIsBeingTrimmed(t *testing.T) {
 	})
 }
 
+// The member of the web server has neither types nor interceptors.
+func TestBanEndsStreamsOfAGateway(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var isBanned atomic.Bool
+		ban := func(ctx context.Context, _ rpc.Message, next func(context.Context) error) error {
+			if isBanned.Load() && actor.Metadata(ctx)["user"] == "eve" {
+				return rpc.ErrRejected
+			}
+			return next(ctx)
+		}
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 2, Config: func(i int, c *chainmail.Config) {
+			if i == 0 {
+				c.Types = []actor.Registered{diaries}
+				c.Incoming = []rpc.Interceptor{ban}
+			}
+		}})
+		api := httpapi.New(c.Node(1), httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Read }})
+		defer api.Close()
+		mux := http.NewServeMux()
+		mux.Handle("/", api)
+		mux.Handle("/notes/{key}", httpapi.Log(c.Node(1), notes))
+
+		var wg sync.WaitGroup
+		for _, path := range []string{"/notes/d", "/v1/watch/kv"} {
+			for _, user := range []string{"eve", "bob"} {
+				wg.Go(func() {
+					ctx, done := context.WithTimeout(actor.WithMetadata(t.Context(), map[string]string{"user": user}), 7*time.Second)
+					defer done()
+					w := httptest.NewRecorder()
+					mux.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil))
+					got := w.Body.String()
+					isRefused := ctx.Err() == nil && strings.Contains(got, `"rejected"`)
+					if !strings.Contains(got, "event: progress") || isRefused != (user == "eve") {
+						t.Errorf("%s of %s: got %q, want a stream that ends early only for eve", path, user, got)
+					}
+				})
+			}
+		}
+		time.Sleep(time.Second)
+		isBanned.Store(true)
+		wg.Wait()
+	})
+}
+
 func TestMistakesInRoutesAreExplained(t *testing.T) {
 	runSite(t, 1, func(t *testing.T, s site) {
 		for _, x := range []struct {

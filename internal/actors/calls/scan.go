@@ -16,7 +16,7 @@ import (
 
 // A scan is a call about many keys of a type. Its Key.Name is a prefix, which may be empty. No actor runs
 // it: the member that gets it asks the other members. It is validated, authorized and intercepted like any
-// other call.
+// other call. Each of the others runs its interceptors too.
 //
 // The body of a listing or an index query is a ListQuery. That of protocol.ChangesMethod is a member
 // and a changes.Cursor, and its answer is a changes.Batch.
@@ -41,10 +41,11 @@ type ListQuery struct {
 	// Index is the name of a secondary index, or "". With an index, Prefix is ignored, and From and To are
 	// the lowest and the highest value. After and the keys of the items are then the names of entries; see
 	// protocol.SplitEntry.
-	Index, From, To string
-	Direction       protocol.Direction // in which an index is read
-	After           string
-	Limit           int
+	Index, From, To  string
+	Direction        protocol.Direction // in which an index is read
+	After            string
+	Limit            int
+	Method, Metadata string // of the call, if the query is from ParseListQuery
 }
 
 // MaxListItems is the maximum number of keys that one listing request returns.
@@ -66,7 +67,8 @@ func (q *ListQuery) call() Call {
 // ParseListQuery decodes a request to list keys, by prefix or by a secondary index.
 func ParseListQuery(r *protocol.Request) (q ListQuery, ok bool) {
 	in := binenc.NewReader(r.Body)
-	q = ListQuery{Type: r.Key.Type, Prefix: r.Key.Name, From: in.Text(), To: in.Text(), After: in.Text()}
+	q = ListQuery{Type: r.Key.Type, Prefix: r.Key.Name, From: in.Text(), To: in.Text(), After: in.Text(),
+		Method: r.Method, Metadata: r.Metadata}
 	q.Limit = int(min(in.Number(), MaxListItems))
 	q.Direction = protocol.Direction(in.Byte())
 	in.Byte() // with 1, version 0.1.0 asks for only one of the keys that share a unique value; it gets all

@@ -57,9 +57,8 @@ func (h *Host) runWatch(ctx context.Context, e *protocol.Execute, removals *kind
 	return x
 }
 
-// Intercept applies the member's incoming interceptors to a request that no actor runs, such as a
-// listing of keys. f answers the request. The result describes the error, and is the
-// zero value if there is none.
+// Intercept applies the member's incoming interceptors to a request that no actor runs, such as a listing of keys.
+// f answers the request. The result describes the error, and is the zero value if there is none.
 func (h *Host) Intercept(q *protocol.Request, f func() error) protocol.Result {
 	e := &protocol.Execute{Request: *q}
 	if err := h.intercept(h.incomingContext(e), q, f); err != nil {
