@@ -400,3 +400,27 @@ func TestScansPassInterceptorsOfMembersWithTheData(t *testing.T) {
 		}
 	})
 }
+
+func TestIndexQueryPassesInterceptorsOfOtherMembers(t *testing.T) {
+	halls := actor.NewType("hall", actor.Options[room]{})
+	bySize := actor.Index(halls, "size", func(r *room) []int { return []int{r.Lines.Len()} })
+	refuse := func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
+		if m == (rpc.Message{Type: "hall", Key: "*", Method: "find:size"}) && actor.Metadata(ctx)["user"] == "eve" {
+			return rpc.ErrRejected
+		}
+		return next(ctx)
+	}
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{halls}, Config: func(i int, cfg *chainmail.Config) {
+			if i == 0 {
+				cfg.Incoming = []rpc.Interceptor{refuse}
+			}
+		}})
+		for user, want := range map[string]error{"bob": nil, "eve": rpc.ErrRejected} {
+			ctx := actor.WithMetadata(t.Context(), map[string]string{"user": user})
+			if err := firstError(bySize.Find(ctx, c.Node(1), 1)); !errors.Is(err, want) {
+				t.Errorf("%s: got %v, want %v", user, err, want)
+			}
+		}
+	})
+}
