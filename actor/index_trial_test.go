@@ -65,7 +65,8 @@ func TestCanaryThatIndexesANewFieldOwnsNoKeys(t *testing.T) {
 
 // Neither a stored state nor a sample shows the change, so the canaries own keys until one of them writes such a state.
 func TestWriteOfACanaryCostsTheOldProgramNothing(t *testing.T) {
-	old, hiding := indexedUsers("mail"), usersHiding()
+	old, hiding, withMethod := indexedUsers("mail"), usersHiding(), usersHiding()
+	actor.Handle(withMethod.typ, "new", func(context.Context, *user, user) (actor.None, error) { return actor.None{}, nil })
 	for name, x := range map[string]struct {
 		members   int
 		old, next userProgram
@@ -77,6 +78,7 @@ func TestWriteOfACanaryCostsTheOldProgramNothing(t *testing.T) {
 		"unchanged entries":      {3, hiding, old, []int{0}, nil, ""},
 		"two canaries":           {3, old, hiding, []int{1, 0}, nil, "=m"},
 		"restarted old member":   {3, old, hiding, []int{0}, []int{1}, "=m"},
+		"restarted old members":  {3, old, withMethod, []int{0}, []int{1, 2}, "=m"},
 		"members without a copy": {5, old, hiding, []int{0}, nil, "=m"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -227,14 +229,52 @@ func (d *fillableDisk) Space() (free, capacity uint64) {
 	return 50 << 30, 100 << 30
 }
 
+// startUsersOnDisks starts three members with the index mail.
+func startUsersOnDisks(t *testing.T) (*userRollout, *[3]fillableDisk) {
+	var disks [3]fillableDisk
+	r := &userRollout{t: t, next: indexedUsers("mail")}
+	r.Cluster = chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: func(i int, c *chainmail.Config) {
+		c.Types = []actor.Registered{r.next.typ}
+		machine.Of(c).Disk = &disks[i]
+	}})
+	return r, &disks
+}
+
+// The member that has run longest never sees the write.
+func TestCanaryYieldsWhileOneDiskIsFull(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r, disks := startUsersOnDisks(t)
+		r.deploy(usersHiding(), 0)
+		disks[1].isFull.Store(true)
+		time.Sleep(2 * time.Second)
+		key := r.keyOf("m0")
+		setUser(t, r, key, user{Mail: "m", Age: hiddenAge}, nil)
+		time.Sleep(3 * time.Second)
+		r.wantReady("m0")
+		wantHits(t, users.byMail.Find(within(t, time.Second), r.Node(2), "m"), key+"=m")
+	})
+}
+
+func TestStatusExplainsAnIndexThatIsNotDeterministic(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var calls atomic.Int32
+		r := startUsers(t, 3, usersBy(func(mail string) string {
+			if mail == "m" { // no sample has it
+				return fmt.Sprint(calls.Add(1))
+			}
+			return mail
+		}))
+		setUser(t, r, "ada", user{Mail: "m"}, nil)
+		time.Sleep(15 * time.Second)
+		if got := r.status().Problem; !strings.Contains(got, "depend only on the stored fields") {
+			t.Errorf("got the problem %q, want one that blames the function of the index", got)
+		}
+	})
+}
+
 func TestRebuildEndsWithOneFullDisk(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		var disks [3]fillableDisk
-		r := &userRollout{t: t, next: indexedUsers("mail")}
-		r.Cluster = chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: func(i int, c *chainmail.Config) {
-			c.Types = []actor.Registered{r.next.typ}
-			machine.Of(c).Disk = &disks[i]
-		}})
+		r, disks := startUsersOnDisks(t)
 		setUser(t, r, "zoe", user{Mail: "TAKEN"}, nil)
 		key := r.keyOf("m0")
 		r.deploy(usersBy(strings.ToLower), 0, 1)
@@ -246,6 +286,24 @@ func TestRebuildEndsWithOneFullDisk(t *testing.T) {
 		wantHits(t, r.next.byMail.Range(within(t, time.Minute), r.Node(1), "a", "z"), key+"=new zoe=taken")
 		if got := r.status(); got.Unindexed > 0 || got.Problem != "the disk of member m0 is full" {
 			t.Errorf("got %+v, want a ready index that names the full disk", got)
+		}
+	})
+}
+
+func TestOwnerDoesNotTryItsOwnWrite(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var calls atomic.Int32
+		r := startUsers(t, 3, usersBy(func(mail string) string {
+			calls.Add(1)
+			return mail
+		}))
+		setUser(t, r, "ada", user{Mail: "m"}, nil)
+		time.Sleep(time.Second)
+		calls.Store(0)
+		setUser(t, r, "ada", user{Mail: "m", Age: 1}, nil)
+		time.Sleep(time.Second)
+		if got := calls.Load(); got != 3 {
+			t.Errorf("got %d calls of the function of the index, want one on each replica", got)
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"hash/fnv"
+	"math"
 	"slices"
 	"strconv"
 
@@ -214,12 +215,23 @@ func (p *Placement) WhyUnfitFor(typ, index string, schema int) string {
 	return ""
 }
 
-// Senior returns the possible owner in a replica set that has run longest. Its program was there first.
+// Senior returns the possible owner in a replica set whose program was there first. A member with a full
+// disk comes last, because it does not get the newest states.
 func Senior(p *Placement, typ string, set []string) string {
+	since := func(m Member) uint64 {
+		isAlike := func(o Member) bool { return o.ID != m.ID && o.Types == m.Types && p.Places(o.ID) }
+		switch {
+		case m.DiskFull:
+			return math.MaxUint64
+		case slices.ContainsFunc(p.Members, isAlike):
+			return m.Types // the revision at which its program first registered
+		}
+		return m.Marked // the last member with a program may have missed the rollout of the next one
+	}
 	return p.Owner(typ, slices.SortedStableFunc(slices.Values(set), func(a, b string) int {
 		x, _ := p.Member(a)
 		y, _ := p.Member(b)
-		return cmp.Compare(x.Marked, y.Marked)
+		return cmp.Or(cmp.Compare(since(x), since(y)), cmp.Compare(x.Marked, y.Marked))
 	}))
 }
 

@@ -39,13 +39,8 @@ func (p *draft) recordTrial(t Trial) Result {
 		t.Samples = nil
 	}
 	// Only the member decides about samples for new fields, because older binaries must compute the same here.
-	disputes := slices.Clip(t.Disputes)
-	for _, x := range t.Samples {
-		s := p.BuildOf(x.Type, x.Index)
-		if slices.ContainsFunc(s.Samples, x.isLike) && !slices.Contains(s.Samples, x) {
-			disputes = append(disputes, s.Build)
-		}
-	}
+	isNew := func(x Sample) bool { return !slices.ContainsFunc(p.BuildOf(x.Type, x.Index).Samples, x.isLike) }
+	disputes := Trial{Disputes: t.Disputes, Samples: slices.DeleteFunc(slices.Clone(t.Samples), isNew)}.DisputesIn(&p.Placement)
 	hasChanged := p.setDisputes(t.Member, disputes)
 	// A rebuild may begin when a member with the former program stops. It must not get that member's samples.
 	if isRunning(m) {

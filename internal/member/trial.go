@@ -96,8 +96,10 @@ func (t *trial) NoteWrites(puts []protocol.Put) {
 		d := t.types()[p.Key.Type]
 		isNew := func(page protocol.Page) bool { return page.Stamp.Epoch == p.Meta.Promised }
 		hasNewEntries := p.Before.IndexSet != p.After.IndexSet || len(p.AddedTerms)+len(p.RemovedTerms) > 0
-		isOnlyActivation := p.IsRewrite() && !hasNewEntries && !slices.ContainsFunc(p.Pages, isNew)
-		if d == nil || p.After.IndexSet == "" || isOnlyActivation { // no new state
+		isWrite := slices.ContainsFunc(p.Pages, isNew)
+		isOnlyActivation := p.IsRewrite() && !isWrite
+		isOwnWrite := isWrite && p.Meta.Promised.Member == t.ID // this program has just confirmed the entries
+		if d == nil || p.After.IndexSet == "" || !hasNewEntries && (isOnlyActivation || isOwnWrite) {
 			continue
 		}
 		if p.Full && (len(d.Indexes()) > 0 || d.IsOldCopy(p.Pages)) {
@@ -200,7 +202,7 @@ func (t *trial) runTrial() {
 			t.tryWritten(findings)
 		}
 		// Before this process has registered, its placement may be old, and the others need not answer it.
-		if p := t.Placement(); !hasPeerFindings && t.isRegisteredIn(p) {
+		if p := t.Placement(); !hasPeerFindings && t.listedBy(p) {
 			t.tryPeers(findings, p)
 			hasPeerFindings = true
 		}
@@ -224,11 +226,6 @@ func (t *trial) runTrial() {
 			return
 		}
 	}
-}
-
-func (t *trial) isRegisteredIn(p *membership.Placement) bool {
-	m, _ := p.Member(t.ID)
-	return t.isSelf(m)
 }
 
 // tryAll tries all copies of the types that need it.

@@ -94,7 +94,7 @@ func (t *trial) readPeer(p *membership.Placement, member, typ string) (copies []
 
 // reindex has the owner of a key write its entries in a ready build again, and reports whether they are this
 // program's then. They may come from a canary whose change no earlier state has shown. If the owner still runs
-// it, the replica that has run longest reports a dispute for it, and the next owner corrects the key.
+// it, the membership.Senior replica reports a dispute for it, and the next owner corrects the key.
 func (t *trial) reindex(f *host.Findings, k protocol.Key, b membership.Build) bool {
 	ctx, done := context.WithTimeout(t.ctx, requestTimeout)
 	defer done()
@@ -104,7 +104,7 @@ func (t *trial) reindex(f *host.Findings, k protocol.Key, b membership.Build) bo
 		at, _ := t.Reporter.Locate(k.Type, k.Name)
 		owner, _ := p.Member(at.Owner)
 		// An owner that is starting may not have found the difference yet. It would convert key after key.
-		if s := p.BuildOf(b.Type, b.Index); s.Build != b || s.IsRebuilding || !t.isRegisteredIn(p) || owner.Phase != membership.Serving {
+		if s := p.BuildOf(b.Type, b.Index); s.Build != b || s.IsRebuilding || !t.listedBy(p) || owner.Phase != membership.Serving {
 			return false
 		}
 		convertErr := d.Convert(ctx, t.Caller, k.Name)

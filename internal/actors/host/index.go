@@ -150,7 +150,7 @@ func (u *indexUpdate) addTerms(ctx context.Context, index *Index) (string, error
 	isNew := func(value string) bool {
 		stored, _ := storedValues()
 		_, found := slices.BinarySearch(stored, value)
-		return !found
+		return !found && u.e.Method != convertMethod // there, it comes from a function that is not deterministic
 	}
 	values, err := u.i.valuesOf(index, u.st)
 	if err != nil {

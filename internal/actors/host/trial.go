@@ -35,7 +35,7 @@ type Findings struct {
 	Witnesses map[string][]string
 
 	h           *Host
-	disputes    map[membership.Build]bool
+	disputes    []membership.Build
 	unindexable map[membership.Build]string      // the first key for which the function of the index has failed
 	changes     map[conversionID]map[string]bool // see membership.Conversion
 	migrations  map[*Type]*MigrateResult
@@ -55,9 +55,8 @@ func (d *Type) NeedsTrial() bool {
 
 // NewFindings returns findings that have only what the program makes of sample states.
 func (h *Host) NewFindings() *Findings {
-	f := &Findings{h: h, Witnesses: map[string][]string{}, disputes: map[membership.Build]bool{},
-		unindexable: map[membership.Build]string{}, changes: map[conversionID]map[string]bool{},
-		migrations: map[*Type]*MigrateResult{}, hangs: map[*Type]int{}}
+	f := &Findings{h: h, Witnesses: map[string][]string{}, unindexable: map[membership.Build]string{},
+		changes: map[conversionID]map[string]bool{}, migrations: map[*Type]*MigrateResult{}, hangs: map[*Type]int{}}
 	for _, d := range h.cfg.Types {
 		for from := max(d.SchemaVersion-maxSampledVersions, 0); from < d.SchemaVersion; from++ {
 			x := f.await(d, func() stateTrial { return d.trySample(from) })
@@ -101,12 +100,12 @@ func (f *Findings) Try(d *Type, key string, pages protocol.Pages) []membership.B
 			x.differing = append(x.differing, b)
 		}
 	}
-	return slices.DeleteFunc(x.differing, func(b membership.Build) bool { return f.disputes[b] })
+	return slices.DeleteFunc(x.differing, func(b membership.Build) bool { return slices.Contains(f.disputes, b) })
 }
 
 // Dispute notes that a key shows a build to be wrong, after Try has returned that build.
 func (f *Findings) Dispute(b membership.Build, key string) {
-	f.disputes[b] = true
+	f.disputes = append(f.disputes, b)
 	f.Witnesses[b.Type] = slices.Compact(slices.Concat(f.Witnesses[b.Type], []string{cmp.Or(f.unindexable[b], key), key}))
 }
 
@@ -208,9 +207,7 @@ func (d *Type) buildsIn(marks protocol.IndexSet) (builds []membership.Build) {
 // Report returns the findings, without the member that has made them.
 func (f *Findings) Report() (t membership.Trial) {
 	t.Samples = f.samples
-	t.Disputes = slices.SortedFunc(maps.Keys(f.disputes), func(a, b membership.Build) int {
-		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Mark(), b.Mark()))
-	})
+	t.Disputes = slices.Clone(f.disputes)
 	byName := func(a, b conversionID) int {
 		return cmp.Or(cmp.Compare(a.d.Name, b.d.Name), cmp.Compare(a.from, b.from))
 	}
