@@ -424,3 +424,27 @@ func TestIndexQueryPassesInterceptorsOfOtherMembers(t *testing.T) {
 		}
 	})
 }
+
+func TestWatchAllEndsAtItsDeadline(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var polls atomic.Int64
+		count := func(ctx context.Context, _ rpc.Message, next func(context.Context) error) error {
+			if polls.Add(1) > 500 { // virtual time would stand still
+				cancel()
+			}
+			return next(ctx)
+		}
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{rooms},
+			Config: func(_ int, cfg *chainmail.Config) { cfg.Incoming = []rpc.Interceptor{count} }})
+		for _, timeout := range []time.Duration{time.Second, 1600 * time.Millisecond, 5100 * time.Millisecond} {
+			limited, done := context.WithTimeout(ctx, timeout)
+			err := firstError(rooms.WatchAll(limited, c.Client(), ""))
+			done()
+			if !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatalf("got %v after %d polls, want the deadline", err, polls.Load())
+			}
+		}
+	})
+}

@@ -28,7 +28,7 @@ const (
 	gapResyncCost     = 2
 	// retryInterval is the pause after a poll or a listing has failed.
 	retryInterval = time.Second
-	// pollInterval is the pause after a poll with changes, so that the next one has a batch.
+	// pollInterval is the pause after a poll, so that the next one has a batch.
 	pollInterval = 20 * time.Millisecond
 	// tombstoneTTL is how long the informer remembers a deleted key. No older state of the key may arrive
 	// afterwards. So the time exceeds the sum of those for which a Hub keeps a change, a poll takes, and apply accepts
@@ -173,8 +173,11 @@ func (w *informer) poll(ctx context.Context, id string) {
 		case <-ctx.Done():
 			return
 		}
-		// Sleep fails only if ctx has ended.
-		if p.isLast || err != nil && !syncx.Sleep(ctx, retryInterval) || len(p.Changes) > 0 && !syncx.Sleep(ctx, pollInterval) {
+		pause := pollInterval // also without changes, because a poll just before the deadline returns at once
+		if err != nil {
+			pause = retryInterval
+		}
+		if p.isLast || !syncx.Sleep(ctx, pause) {
 			return
 		}
 	}
