@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"unicode"
 
+	"golang.org/x/text/unicode/rangetable"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -167,7 +169,7 @@ func (m *Message) SetFields(body []byte) []byte {
 		for i, e := range all {
 			name := o.syntax.name(e.key)
 			if len(o.folded) == len(o.fields) { // callers over HTTP may write a name in any case
-				name = bytes.ToLower(name)
+				name = bytes.Map(lowerAsInUnicode17, name)
 			}
 			all[i].key = strconv.AppendQuoteToASCII(nil, string(name))
 			all[i].value = unmarked(o.syntax, e.value)
@@ -175,6 +177,18 @@ func (m *Message) SetFields(body []byte) []byte {
 		slices.SortStableFunc(all, func(a, b entry) int { return bytes.Compare(a.key, b.key) })
 		return all
 	})
+}
+
+// lowerAsInUnicode17 is unicode.ToLower without the pairs of letters that later versions of Go will know.
+func lowerAsInUnicode17(r rune) rune {
+	lower := unicode.ToLower(r)
+	if r <= unicode.MaxASCII {
+		return lower
+	}
+	if known := rangetable.Assigned("17.0.0"); unicode.Is(known, r) && unicode.Is(known, lower) {
+		return lower
+	}
+	return r
 }
 
 // These bound the work of Encodings. They suffice for any two of 60 unset fields, or three of 20.
