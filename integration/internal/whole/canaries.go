@@ -128,7 +128,7 @@ func (u *rollingUpdate) hideKeyOf(owners []int) (i int) {
 		}
 	}
 	key, number := witness(i)
-	f.log.Info("hide", "key", key)
+	f.log.Info("hide", "witness", i)
 	f.until("hide a key", func(ctx context.Context) error { return u.programs[u.from].set(ctx, f.client, key, -number) })
 	return i
 }
