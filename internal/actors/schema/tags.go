@@ -73,9 +73,11 @@ func TagProblem(f reflect.StructField) string {
 		for option := range strings.SplitSeq(tag.options, ",") {
 			// Many libraries write inline where Go's embedding has that effect anyway.
 			isRedundant := option == "inline" && f.Anonymous && tag.Name == ""
-			if !slices.Contains(knownOptions, option) && !isRedundant {
-				return fmt.Sprintf("has the tag option %q, which is not supported; remove it, "+
-					"and if Go 1.27 has stored the field with the option embed, embed its type instead", option)
+			switch {
+			case option == "embed":
+				return `has the tag option "embed", which is not supported; embed the type of the field instead`
+			case !slices.Contains(knownOptions, option) && !isRedundant:
+				return fmt.Sprintf("has the tag option %q, which is not supported; remove it, or use one of %q", option, knownOptions[1:])
 			}
 		}
 	}
