@@ -50,9 +50,9 @@ func TestWorkThatCannotHaveRunGoesOn(t *testing.T) {
 		in := s.save()
 		ask(s, deposit, "ada", 1)
 		other := newScene(s.t, accounts)
-		other.restore(in, restore.Options{Type: "account"}, counts{written: 2})
+		other.restore(in, restore.Options{Type: "account"}, counts{written: 2, deadLetters: 1})
 		other.Skip(2 * time.Hour)
-		other.wantBalance("bob", 105)
+		other.wantBalance("bob", 100)
 
 		s.restore(in, everything, counts{written: 1})
 		s.Skip(2 * time.Hour)
@@ -60,11 +60,25 @@ func TestWorkThatCannotHaveRunGoesOn(t *testing.T) {
 	})
 }
 
-// An owner whose clock was a little ahead may have sent the message.
-func TestMessageThatIsAlmostDueWaits(t *testing.T) {
+// The cluster time may have been later, and the message may have run then.
+func TestDelayedMessageWaitsAndKeepsItsDelay(t *testing.T) {
 	inBank(t, func(old *scene) {
 		ask(old, deposit, "ada", 100)
 		ask(old, closeTo, "ada", "bob")
+		s := newScene(old.t, accounts)
+		ask(s, deposit, "bob", 1)
+		s.restore(old.save(), onlyAda, counts{written: 1, deadLetters: 1})
+		s.decide(s.messages().Retry)
+		s.wantBalance("bob", 1)
+		s.Skip(2 * time.Hour)
+		s.wantBalance("bob", 101)
+	})
+}
+
+// An owner whose clock was a little ahead may have run the reminder.
+func TestReminderThatIsAlmostDueWaits(t *testing.T) {
+	inBank(t, func(old *scene) {
+		ask(old, payLater, "ada", 0)
 		s := newScene(old.t, accounts)
 		s.Skip(time.Hour - 20*time.Second)
 		s.restore(old.save(), onlyAda, counts{written: 1, deadLetters: 1})

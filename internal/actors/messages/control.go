@@ -98,8 +98,9 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 		case b.Op == opRetry && err != nil:
 			return env.undecodable(e, err)
 		case b.Op == opRetry:
-			// Both fields describe the failure. A time in the future would also delay the message.
-			m.At = 0
+			if m.Error != heldError { // a held message keeps its delay; otherwise this is the time of the failure
+				m.At = 0
+			}
 			m.Error = ""
 			out.Send(m)
 		case protocol.IsInternal(m.OnFailure) && !strings.HasPrefix(m.Method, TopicPrefix):

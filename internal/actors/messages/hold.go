@@ -28,20 +28,19 @@ func IsUpkeep(page string, data []byte) bool {
 // Hold changes the saved pages of e's key so that a restore repeats none of their work, and returns the numbers of dead
 // letters and of reminders that skip ticks. The result does not depend on when it is called, unless more work has become due.
 //
-// Work stays as it is if it cannot have run: if the key still has it, or if its time has not come. Other messages and
-// reminders become dead letters, except that a reminder that repeats skips its past ticks.
+// Work that the key still has cannot have run, and stays as it is. So does a reminder that is not due, which belongs to
+// the state. Other messages and reminders become dead letters, except that a reminder that repeats skips its past ticks.
 func Hold(e *protocol.Execute, saved map[string][]byte, now due.Wall, next Schedule) (deadLetters, skippedTicks int) {
 	var held []Message
 	for page, data := range saved {
 		live, isLive := e.State.Data(page)
 		isPending := isLive && bytes.Equal(live, data)
 		m, status, err := ParseListed(e.Key, page, data)
-		isInternal := protocol.IsInternal(m.Method)
 		switch name, isReminder := strings.CutPrefix(page, due.ReminderPrefix); {
 		case IsUpkeep(page, data):
 			delete(saved, page)
 		case status == "" || status == Dead || isPending || err != nil: // what cannot be decoded cannot run
-		case isReminder && isInternal: // it belongs to the state; see host.Type.Pause
+		case isReminder && protocol.IsInternal(m.Method): // it belongs to the state; see host.Type.Pause
 		case isReminder:
 			r, _ := ParseReminder(data)
 			if r.repeats() && r.Planned <= now {
@@ -52,8 +51,7 @@ func Hold(e *protocol.Execute, saved map[string][]byte, now due.Wall, next Sched
 			if r.Planned == 0 {
 				delete(saved, page)
 			}
-		case status == Delayed && now < m.At && !isInternal:
-		default:
+		default: // also a delayed message that is not due, because the cluster time may have gone back since it ran
 			held = append(held, m)
 			delete(saved, page)
 		}

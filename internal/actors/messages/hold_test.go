@@ -32,9 +32,9 @@ func TestHoldLeavesOnlyWorkThatCannotHaveRun(t *testing.T) {
 	held, _ := Hold(&protocol.Execute{State: protocol.PagesFrom(live)}, saved, now, func(*Reminder, due.Wall) due.Wall { return 0 })
 
 	const dead = protocol.DeadLetterPrefix
-	want := []string{dead + "past", dead + "reminder:bell:32", dead + "reply", dead + "sent",
-		due.DelayedPrefix + "later", queued(2), due.ReminderPrefix + "bell"}
-	if got := slices.Sorted(maps.Keys(saved)); !slices.Equal(got, want) || held != 4 {
+	want := []string{dead + "later", dead + "past", dead + "reminder:bell:32", dead + "reply", dead + "sent",
+		queued(2), due.ReminderPrefix + "bell"}
+	if got := slices.Sorted(maps.Keys(saved)); !slices.Equal(got, want) || held != 5 {
 		t.Errorf("got %q with %d dead letters, want %q", got, held, want)
 	}
 	if r, _ := ParseReminder(saved[due.ReminderPrefix+"bell"]); r.Planned != 150 {
