@@ -65,8 +65,7 @@ func TestCanaryThatIndexesANewFieldOwnsNoKeys(t *testing.T) {
 
 // Neither a stored state nor a sample shows the change, so the canaries own keys until one of them writes such a state.
 func TestWriteOfACanaryCostsTheOldProgramNothing(t *testing.T) {
-	old, hiding, withMethod := indexedUsers("mail"), usersHiding(), usersHiding()
-	actor.Handle(withMethod.typ, "new", func(context.Context, *user, user) (actor.None, error) { return actor.None{}, nil })
+	old, hiding := indexedUsers("mail"), usersHiding()
 	for name, x := range map[string]struct {
 		members   int
 		old, next userProgram
@@ -78,7 +77,7 @@ func TestWriteOfACanaryCostsTheOldProgramNothing(t *testing.T) {
 		"unchanged entries":      {3, hiding, old, []int{0}, nil, ""},
 		"two canaries":           {3, old, hiding, []int{1, 0}, nil, "=m"},
 		"restarted old member":   {3, old, hiding, []int{0}, []int{1}, "=m"},
-		"restarted old members":  {3, old, withMethod, []int{0}, []int{1, 2}, "=m"},
+		"restarted old members":  {3, old, hiding, []int{0}, []int{1, 2}, "=m"},
 		"members without a copy": {5, old, hiding, []int{0}, nil, "=m"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -290,7 +289,7 @@ func TestRebuildEndsWithOneFullDisk(t *testing.T) {
 	})
 }
 
-func TestOwnerDoesNotTryItsOwnWrite(t *testing.T) {
+func TestWriteIsNotTriedUnderOneProgram(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		var calls atomic.Int32
 		r := startUsers(t, 3, usersBy(func(mail string) string {
@@ -302,8 +301,8 @@ func TestOwnerDoesNotTryItsOwnWrite(t *testing.T) {
 		calls.Store(0)
 		setUser(t, r, "ada", user{Mail: "m", Age: 1}, nil)
 		time.Sleep(time.Second)
-		if got := calls.Load(); got != 3 {
-			t.Errorf("got %d calls of the function of the index, want one on each replica", got)
+		if got := calls.Load(); got != 1 {
+			t.Errorf("got %d calls of the function of the index, want only that of the owner", got)
 		}
 	})
 }

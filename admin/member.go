@@ -7,8 +7,8 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// Member is the placement's record of one member. Start, Nonce, Marked and Types belong to the
-// membership protocol. They are not promised, and may change with every version.
+// Member is the placement's record of one member. Start, Nonce, Marked, Types, Code and Since
+// belong to the membership protocol. They are not promised, and may change with every version.
 type Member struct {
 	ID string `json:"id"`
 	// Incarnation is 0 if the member has not registered yet, or if its copies were declared lost
@@ -52,6 +52,9 @@ type Member struct {
 	// have the same types. 0 means that the member has not reported its types and is assumed to
 	// have all.
 	Types uint64 `json:"types,omitempty"`
+	// Code is a checksum of its program, or 0 if that has neither indexes nor schema versions.
+	Code  uint32 `json:"code,omitempty" since:"5"`
+	Since uint64 `json:"since,omitempty" since:"5"` // the revision from which some member has had that Code
 	// Program is the version of the member's binary. It is informational only.
 	Program string `json:"program,omitempty"`
 	// Supports has the cluster versions that its binary supports. It is zero if a recovery has lost

@@ -8,6 +8,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/peer"
 	"chainmail/internal/syncx"
+	"chainmail/internal/upgrade"
 )
 
 // Register records this process in the placement, and returns once that is committed. It returns
@@ -22,11 +23,14 @@ func (c *Coordinator) Register(ctx context.Context, x membership.Process) error 
 	q.Member.Incarnation = x.Incarnation
 	q.Member.Start = x.Start
 	q.Member.Nonce = x.Nonce
-	if x.ListedAt == 0 { // a new store may replace another one, and the local placement may lag
-		p, err := c.LeaderPlacement(ctx)
-		if err != nil {
-			return fmt.Errorf("register member %s: %w", x.ID, err)
-		}
+	p, err := c.LeaderPlacement(ctx) // the local placement may lag
+	if err != nil {
+		return fmt.Errorf("register member %s: %w", x.ID, err)
+	}
+	if p.Cluster() < upgrade.Codes {
+		q.Member.Code = 0
+	}
+	if x.ListedAt == 0 { // a new store may replace another one
 		old, _ := p.Member(x.ID)
 		q.Seen = old.Incarnation
 		// The old store may only be unmounted. It is replaced only if others can supply its keys.

@@ -219,12 +219,12 @@ func (p *Placement) WhyUnfitFor(typ, index string, schema int) string {
 // disk comes last, because it does not get the newest states.
 func Senior(p *Placement, typ string, set []string) string {
 	since := func(m Member) uint64 {
-		isAlike := func(o Member) bool { return o.ID != m.ID && o.Types == m.Types && p.Places(o.ID) }
+		isAlike := func(o Member) bool { return o.ID != m.ID && o.Types == m.Types && o.Code == m.Code && p.Places(o.ID) }
 		switch {
 		case m.DiskFull:
 			return math.MaxUint64
 		case slices.ContainsFunc(p.Members, isAlike):
-			return m.Types // the revision at which its program first registered
+			return max(m.Types, m.Since) // the revision at which its program first registered
 		}
 		return m.Marked // the last member with a program may have missed the rollout of the next one
 	}

@@ -87,7 +87,7 @@ func samplePlacement() *membership.Placement {
 		Target: set, Base: set[:1], Next: set, Stage: membership.StageSwitch, StageBegan: 5, StepBegan: 4,
 		Members: []membership.Member{{ID: "a", Incarnation: 1<<63 + 5, Start: 1<<63 + 9, Address: "a:8621", HTTP: "a:8620",
 			Zone: "z", Weight: 2, State: membership.Active, Phase: membership.Stopped, Down: true, Refilling: true, GivenUp: true,
-			Cause: membership.CauseRequested, Nonce: 8, Durable: true, StoreMissing: true, DiskFull: true, Drained: true,
+			Cause: membership.CauseRequested, Nonce: 8, Durable: true, StoreMissing: true, DiskFull: true, Code: 11, Since: 3, Drained: true,
 			Marked: 6, NonVoter: true, Types: 7, Program: "1.4", Supports: admin.Versions{Oldest: 1, Newest: 1}}},
 		Former: []membership.Count{{Type: "b", Replicas: 4}}, Counts: []membership.Count{{Type: "b", Replicas: 2}},
 		Kept:   []membership.Kept{{Member: "a", Ring: set[:1]}},

@@ -59,7 +59,7 @@ type Init struct {
 // lost writes that were not durable yet, and other members may lack its last writes.
 type Register struct {
 	// Of Member, only ID, Incarnation, Start, Nonce, Durable, Address, HTTP, Zone, Weight,
-	// NonVoter, Program and Supports are used.
+	// NonVoter, Code, Program and Supports are used.
 	Member Member
 	// Seen is the member's incarnation in the placement that the registering process has read, or
 	// 0 for none. If the placement now lists neither Seen nor the new incarnation, this is a

@@ -190,6 +190,11 @@ func (p *draft) registered(old, m Member) Member {
 	m.Refilling = old.Refilling
 	m.GivenUp = old.GivenUp
 	m.StoreMissing = false
+	if i := slices.IndexFunc(p.Members, func(o Member) bool { return o.Code == m.Code }); i >= 0 {
+		m.Since = p.Members[i].Since
+	} else if m.Code != 0 {
+		m.Since = p.Revision + 1
+	}
 	if old.Incarnation == m.Incarnation && old.Start == m.Start { // the same process registers again
 		return m
 	}

@@ -14,7 +14,9 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
+	"chainmail/internal/actors/host"
 	"chainmail/internal/syncx"
+	"chainmail/internal/upgrade"
 )
 
 // lifecycle makes this process follow its member's record in the Raft log, from its registration to
@@ -141,7 +143,8 @@ func (l *lifecycle) act() membership.Verdict {
 	ctx, done := context.WithTimeout(l.ctx, requestTimeout)
 	defer done()
 	var err error
-	isUpToDate := m.Address == l.Address && m.Nonce == l.process.Nonce && m.Durable == l.Durable && !m.StoreMissing
+	isUpToDate := m.Address == l.Address && m.Nonce == l.process.Nonce && m.Durable == l.Durable && !m.StoreMissing &&
+		(p.Cluster() < upgrade.Codes || m.Code == host.Code(l.Host.Types()))
 	// A member that was removed for being down stays, because the leader puts it back on the ring.
 	mayLeave := m.State == membership.Draining && m.Cause != membership.CauseDown && membership.MayDepart(p, l.ID)
 	switch {

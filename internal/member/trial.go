@@ -91,6 +91,8 @@ func (t *trial) NoteWrites(puts []protocol.Put) {
 	}
 	// A change of a large copy costs a read of all its pages, so it is tried only if something hints at a finding.
 	isRollout := len(t.Placement().TypeSets) > 1 || t.Placement().Running != nil
+	code := host.Code(t.Host.Types())
+	mayDiffer := slices.ContainsFunc(t.Placement().Members, func(m membership.Member) bool { return m.Code != code })
 	for i := range puts {
 		p := &puts[i]
 		d := t.types()[p.Key.Type]
@@ -99,7 +101,7 @@ func (t *trial) NoteWrites(puts []protocol.Put) {
 		isWrite := slices.ContainsFunc(p.Pages, isNew)
 		isOnlyActivation := p.IsRewrite() && !isWrite
 		isOwnWrite := isWrite && p.Meta.Promised.Member == t.ID // this program has just confirmed the entries
-		if d == nil || p.After.IndexSet == "" || !hasNewEntries && (isOnlyActivation || isOwnWrite) {
+		if d == nil || p.After.IndexSet == "" || !hasNewEntries && (isOnlyActivation || isOwnWrite || !mayDiffer) {
 			continue
 		}
 		if p.Full && (len(d.Indexes()) > 0 || d.IsOldCopy(p.Pages)) {

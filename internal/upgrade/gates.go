@@ -143,6 +143,9 @@ const ExportChecksums = 5
 // ring disputes it. An older member would reject that command.
 const AbsentObjectors = 5
 
+// Codes is the cluster version from which a member registers a checksum of its program.
+const Codes = 5
+
 // AnnotatedMessages is the cluster version from which a message, an answer or a value in a run may begin with an
 // annotation, as a page does. An older member could not decode it.
 const AnnotatedMessages = 5

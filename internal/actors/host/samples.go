@@ -2,7 +2,13 @@ package host
 
 import (
 	"fmt"
+	"hash/crc32"
 	"hash/fnv"
+	"io"
+	"math/rand/v2"
+	"os"
+	"sync"
+	"sync/atomic"
 
 	"chainmail/coordinator/membership"
 )
@@ -42,3 +48,27 @@ func (d *Type) hashValues(index *Index, fields []field) (uint64, error) {
 	})
 	return hash.Sum64(), err
 }
+
+// definitions numbers the types, because one executable may have several programs, as that of a test does.
+var definitions atomic.Uint32
+
+// Code returns the membership.Member.Code of the program that has the given types.
+func Code(types []*Type) (code uint32) {
+	for _, d := range types {
+		if d.NeedsTrial() {
+			code += executableSum() + d.number
+		}
+	}
+	return code
+}
+
+var executableSum = sync.OnceValue(func() uint32 {
+	path, _ := os.Executable() // Open fails then
+	f, _ := os.Open(path)      // and so does Copy
+	defer f.Close()
+	sum := crc32.NewIEEE()
+	if _, err := io.Copy(sum, f); err != nil {
+		return rand.Uint32() // each start counts as another program
+	}
+	return sum.Sum32()
+})

@@ -62,9 +62,10 @@ type Type struct {
 	groups    []string // page names of the nested structs that hold containers; see addFields
 	methods   map[string]*Method
 	indexes   []*Index
-	claims    *Type // nil if isDerived; see membership.ClaimSuffix
-	isDerived bool  // its keys serve those of another type: they are claims, or the segments of logs
-	err       error // the first error in the definition
+	claims    *Type  // nil if isDerived; see membership.ClaimSuffix
+	isDerived bool   // its keys serve those of another type: they are claims, or the segments of logs
+	err       error  // the first error in the definition
+	number    uint32 // see definitions
 }
 
 const (
@@ -80,6 +81,7 @@ const (
 func (d *Type) Init() Ref {
 	d.Codec = codec.Owned(d.Codec)
 	d.methods = map[string]*Method{}
+	d.number = definitions.Add(1)
 	if d.Idle == 0 && d.Run == nil { // background work has no idle timeout unless the type sets one
 		d.Idle = DefaultIdle
 	}
