@@ -239,8 +239,9 @@ func (f *flood) start(ctx context.Context) {
 	body := head + "Content-Length: 1000000\r\n\r\n" + `{"value":"` + strings.Repeat("x", largeBytes)
 	callers(40, func() string { return "POST /v1/actors/kv/k/put" + body })
 	callers(10, func() string { return "GET /v1/actors?type=kv&prefix=large/" + head + "\r\n" })
-	var fields strings.Builder // net/http holds each at twenty times its size
-	for i := range http.DefaultMaxHeaderValueCount - 2 {
+	// These are as many fields as a member accepts. net/http holds each at twenty times its size.
+	var fields strings.Builder
+	for i := range 99 {
 		fields.WriteString(strconv.FormatInt(int64(i), 36) + ":\n")
 	}
 	fields.WriteString("long:" + strings.Repeat("x", 11<<10-fields.Len()))

@@ -58,7 +58,7 @@ type httpServer struct {
 func (a *agent) newHTTPServer(running context.Context, l net.Listener, h http.Handler, limits connLimits) *httpServer {
 	callers := newConnLimiter(a.log, &a.budget.HTTPHeaders, limits)
 	return &httpServer{listener: limitedListener{l, callers}, callers: callers, running: running, Server: &http.Server{
-		Handler: h, MaxHeaderBytes: maxHeaderBytes,
+		Handler: h, MaxHeaderBytes: maxHeaderBytes, MaxHeaderValueCount: maxHeaderFields + 1, // and Host
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}}
@@ -105,15 +105,6 @@ func (a *agent) logPanic() {
 }
 
 func (s *httpServer) handle(h http.Handler, w http.ResponseWriter, r *http.Request) {
-	fields := 0
-	for _, values := range r.Header {
-		fields += len(values)
-	}
-	if fields > maxHeaderFields {
-		w.Header().Set("Connection", "close")
-		http.Error(w, fmt.Sprintf("the header has more than %d fields", maxHeaderFields), http.StatusRequestHeaderFieldsTooLarge)
-		return
-	}
 	x := newExchange(s, w, r)
 	defer x.finish()
 	h.ServeHTTP(x, x.request)

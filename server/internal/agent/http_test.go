@@ -1,11 +1,13 @@
 package agent
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -80,6 +82,27 @@ func TestLongHeadersAreRefused(t *testing.T) {
 		resp.Body.Close()
 		if resp.StatusCode != want {
 			t.Errorf("a header of %d bytes is answered %s", size, resp.Status)
+		}
+	}
+}
+
+func TestHeadersWithManyFieldsAreRefused(t *testing.T) {
+	addr := limitedServer(t, http.NotFoundHandler(), 8, nil)
+	statuses := map[int]int{maxHeaderFields: http.StatusNotFound, maxHeaderFields + 1: http.StatusRequestHeaderFieldsTooLarge}
+	for fields, want := range statuses {
+		conn, err := net.Dial("tcp", addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		fmt.Fprint(conn, rawRequest("GET /", slices.Repeat([]string{"A: b"}, fields)...))
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if resp.StatusCode != want {
+			t.Errorf("%d fields besides Host: got %s, want %d", fields, resp.Status, want)
 		}
 	}
 }
