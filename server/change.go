@@ -411,10 +411,7 @@ func (c *cli) followChange(ctx context.Context, cl *api.Client, id string) (admi
 			c.say("%s%s", line, rest)
 		}
 		last = line
-		select {
-		case <-time.After(2 * pollInterval):
-		case <-ctx.Done():
-		}
+		syncx.Sleep(ctx, 2*pollInterval)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/status"
+	"chainmail/internal/syncx"
 	"chainmail/server/internal/agent"
 	"chainmail/server/internal/config"
 )
@@ -123,9 +124,7 @@ func poll(ctx context.Context, f func() (done bool, err error)) error {
 		if done || err != nil {
 			return err
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, pollInterval) {
 			return ctx.Err()
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"chainmail"
 	"chainmail/internal/member"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 	"chainmail/transport"
 )
@@ -193,7 +194,11 @@ func (a *authorizer) withReauthorization(r *http.Request, to route) (_ *http.Req
 	}
 	a.running.Store(r, reauthorize)
 	if certificate {
-		go every(ctx, certificateCheckInterval, reauthorize)
+		go func() {
+			for syncx.Sleep(ctx, certificateCheckInterval) {
+				reauthorize()
+			}
+		}()
 	}
 	return r, func() { a.running.Delete(r); end(nil) }
 }
@@ -205,18 +210,6 @@ func lostRight(err error) *Problem {
 	p.Title = "Caller has lost its right"
 	p.Hint = "connect again, with a current token or certificate"
 	return p
-}
-
-// every calls f repeatedly, with a pause of period before each call, until ctx ends.
-func every(ctx context.Context, period time.Duration, f func()) {
-	for {
-		select {
-		case <-time.After(period):
-			f()
-		case <-ctx.Done():
-			return
-		}
-	}
 }
 
 // certificateIdentity returns the role and the id in a request's certificate. They are empty if the

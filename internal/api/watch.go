@@ -16,6 +16,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/budget"
+	"chainmail/internal/syncx"
 )
 
 // Watched is a watch event: the state of a key after a change. Value has the same format as in
@@ -191,10 +192,7 @@ func (c *Client) reconnecting(ctx context.Context, connect func(yield func(sentE
 			if len(all) > 0 {
 				c.demote(all[0])
 			}
-			select {
-			case <-time.After(retryDelay):
-			case <-ctx.Done():
-			}
+			syncx.Sleep(ctx, retryDelay)
 		}
 	}
 }

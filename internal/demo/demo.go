@@ -27,6 +27,7 @@ import (
 	"chainmail/internal/demo/load"
 	"chainmail/internal/process"
 	"chainmail/internal/rows"
+	"chainmail/internal/syncx"
 	bulk "chainmail/internal/transfer"
 )
 
@@ -249,9 +250,7 @@ const pollInterval = 30 * time.Millisecond
 // until calls f repeatedly until it returns true, or ctx ends.
 func (d *demo) until(ctx context.Context, what string, f func() bool) error {
 	for !f() {
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, pollInterval) {
 			return fmt.Errorf("waiting until %s: %w", what, ctx.Err())
 		}
 	}

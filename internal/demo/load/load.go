@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"chainmail/internal/api"
+	"chainmail/internal/syncx"
 	"chainmail/internal/transfer"
 	"chainmail/rpc"
 )
@@ -179,12 +180,7 @@ func (l *Load) work(c *api.Client, rng *rand.Rand, worker int) {
 }
 
 // sleep waits for d, or until Stop is called.
-func (l *Load) sleep(d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-l.ctx.Done():
-	}
-}
+func (l *Load) sleep(d time.Duration) { syncx.Sleep(l.ctx, d) }
 
 // Ops returns the number of completed requests, including failed ones.
 func (l *Load) Ops() int64 { return l.ops.Load() }

@@ -28,6 +28,7 @@ import (
 	"chainmail/internal/budget"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
+	"chainmail/internal/syncx"
 	"chainmail/server/internal/config"
 	"chainmail/server/metrics"
 )
@@ -136,9 +137,7 @@ func (a *agent) callOnReady(ctx context.Context) {
 			return
 		}
 		a.log.Warn("OnReady has failed, and is called again", "error", err)
-		select {
-		case <-time.After(onReadyRetryInterval):
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, onReadyRetryInterval) {
 			return
 		}
 	}
