@@ -29,27 +29,36 @@ func snapshotListCmd(c *cli) *cobra.Command {
 	cmd := newCommand("list DESTINATION", cobra.ExactArgs(1), "Show the scheduled backups in a directory or in s3://BUCKET/PREFIX")
 	limit := cmd.Flags().Int("limit", 100, "show only this many of the newest backups of each cluster; 0: all")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		location, err := parseDestination(args[0])
+		location, err := destination.Parse(args[0])
 		if err != nil {
-			return err
+			return usage("the destination is invalid: %v", err)
 		}
-		return withCatalogs(cmd.Context(), location, func(ctx context.Context, catalogs []*backup.Catalog) error {
-			var rows []listedBackup
-			for _, catalog := range catalogs {
-				shown := catalog.Backups
-				if older := len(shown) - *limit; *limit > 0 && older > 0 {
-					c.say("%s has %s, from %s on; to see all, add --limit 0", catalog.Location(),
-						plural.Of(older, "older backup", "older backups"), shown[0].Began.Format(time.RFC3339))
-					shown = shown[older:]
-				}
-				some, err := describeBackups(ctx, catalog, shown)
-				if err != nil {
-					return err
-				}
-				rows = append(rows, some...)
+		dest, err := destination.Open(location, "")
+		if err != nil {
+			return usage("%v", err)
+		}
+		defer dest.Close()
+		ctx, stop := interruptible(cmd.Context())
+		defer stop()
+		catalogs, err := backup.Find(ctx, dest)
+		if err != nil {
+			return explainOpenError(location.String(), err)
+		}
+		var rows []listedBackup
+		for _, catalog := range catalogs {
+			shown := catalog.Backups
+			if older := len(shown) - *limit; *limit > 0 && older > 0 {
+				c.say("%s has %s, from %s on; to see all, add --limit 0", catalog.Location(),
+					plural.Of(older, "older backup", "older backups"), shown[0].Began.Format(time.RFC3339))
+				shown = shown[older:]
 			}
-			return c.Print(rows, func(w io.Writer) { backupTable(w, rows) })
-		})
+			some, err := describeBackups(ctx, catalog, shown)
+			if err != nil {
+				return err
+			}
+			rows = append(rows, some...)
+		}
+		return c.Print(rows, func(w io.Writer) { backupTable(w, rows) })
 	}
 	return cmd
 }
@@ -88,30 +97,6 @@ func backupTable(w io.Writer, rows []listedBackup) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", ended, config.FormatSize(b.Bytes), file)
 	}
-}
-
-func parseDestination(text string) (destination.Location, error) {
-	location, err := destination.Parse(text)
-	if err != nil {
-		return location, usage("the destination is invalid: %v", err)
-	}
-	return location, nil
-}
-
-// withCatalogs calls f with the backups of each cluster in a destination. There is at least one.
-func withCatalogs(ctx context.Context, location destination.Location, f func(context.Context, []*backup.Catalog) error) error {
-	dest, err := destination.Open(location, "")
-	if err != nil {
-		return usage("%v", err)
-	}
-	defer dest.Close()
-	ctx, stop := interruptible(ctx)
-	defer stop()
-	catalogs, err := backup.Find(ctx, dest)
-	if err != nil {
-		return explainOpenError(location.String(), err)
-	}
-	return f(ctx, catalogs)
 }
 
 // describeLastBackup returns the row of "status" about backups.

@@ -60,17 +60,12 @@ func badInput(err error) error {
 	return fail(exitUsage, "correct the file", "%w; nothing was stored", err)
 }
 
-// writeOutput calls write for a file that a command writes; see replaceFile.
+// writeOutput calls write for a file that a command writes; see disk.Replace.
 func (c *cli) writeOutput(path string, write func(w io.Writer) error) error {
 	if path != stdio {
-		return replaceFile(path, func(f *os.File) error { return write(f) })
+		return outputError(disk.Replace(path, func(f *os.File) error { return write(f) }))
 	}
 	return write(c.stdout)
-}
-
-// replaceFile is disk.Replace for a command.
-func replaceFile(path string, write func(f *os.File) error) error {
-	return outputError(disk.Replace(path, write))
 }
 
 // outputError adds the exit code and the advice to an error of disk.Replace.

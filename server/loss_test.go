@@ -8,6 +8,7 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/save"
 	"chainmail/internal/test/testenv"
 )
 
@@ -55,7 +56,7 @@ func TestSnapshotWithoutLeaderFails(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "snapshot")
 		s.expect("snapshot save "+file, exitOK)
 		s.Kill(1, 2) // each key keeps a majority, but Raft does not
-		rescued := file + uncoordinatedSuffix
+		rescued := file + save.UncoordinatedSuffix
 		s.expect("snapshot save --overwrite "+file, exitNoLeader, rescued, "durable messages may be lost or run again")
 		s.expect("snapshot verify "+file, exitOK)
 		s.expect("snapshot verify "+rescued, exitFailed, "durable messages may be lost or run again", "kv")

@@ -21,12 +21,10 @@ func snapshotCmd(c *cli) *cobra.Command {
 		snapshotSaveCmd(c), snapshotListCmd(c), snapshotVerifyCmd(c), snapshotRestoreCmd(c), snapshotAbortCmd(c))
 }
 
-const uncoordinatedSuffix = save.UncoordinatedSuffix
-
 func snapshotSaveCmd(c *cli) *cobra.Command {
 	cmd := newCommand("save FILE", cobra.ExactArgs(1), "Write all keys of all types to a file; -: standard output")
 	cmd.Long = "Write all keys of all types to a file; -: standard output. Without a leader, the command fails, but rescues\n" +
-		"the keys to FILE" + uncoordinatedSuffix + "."
+		"the keys to FILE" + save.UncoordinatedSuffix + "."
 	since := cmd.Flags().String("since", "", "write only what has changed since this earlier snapshot; a restore needs both files")
 	overwrite := cmd.Flags().Bool("overwrite", false, "replace the file if it exists")
 	only := cmd.Flags().StringSlice("type", nil, "only keys of this type; may be repeated")

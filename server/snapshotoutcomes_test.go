@@ -13,6 +13,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
+	"chainmail/internal/disk"
 	"chainmail/internal/member"
 	"chainmail/internal/raw"
 	"chainmail/internal/snapshot"
@@ -85,7 +86,7 @@ func TestSnapshotWithoutItsRecordsIsNoSuccess(t *testing.T) {
 		until := due.WallOf(time.Now().Add(time.Minute))
 		pages := map[string][]byte{"v": []byte("value"), dedup.MovedPage: until.Append(until.Append(nil))}
 		file := filepath.Join(t.TempDir(), "kv.snap")
-		err := replaceFile(file, func(f *os.File) error {
+		err := disk.Replace(file, func(f *os.File) error {
 			w := snapshot.NewWriter(f, snapshot.Head{ID: "id", SavedTypes: []string{"kv"}}, nil)
 			page := snapshot.Page{}
 			page.Keys = []snapshot.Key{{Type: "kv", Key: "k", Pages: pages}}

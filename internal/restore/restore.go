@@ -265,7 +265,8 @@ func (r *restorer) planHold() error {
 
 // bringsWork reports whether a selected key may do anything by itself.
 func (r *restorer) bringsWork() bool {
-	return r.summary.hasWork || r.summary.hasType(func(typ string) bool { return isWorkflow(&r.placement, typ) })
+	hasRuns := func(t TypeSummary) bool { return isWorkflow(&r.placement, t.Type) }
+	return r.summary.hasWork || slices.ContainsFunc(r.summary.Types, hasRuns)
 }
 
 func (r *restorer) writePaused(ctx context.Context) error {

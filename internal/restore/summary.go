@@ -86,10 +86,6 @@ func (s *Summary) Flaw() error {
 // clusters returns the IDs of the clusters in which the saved keys may have been.
 func (s *Summary) clusters() []string { return append(slices.Clip(s.Origins), s.Cluster) }
 
-func (s *Summary) hasType(matches func(typ string) bool) bool {
-	return slices.ContainsFunc(s.Types, func(t TypeSummary) bool { return matches(t.Type) })
-}
-
 // Verify reads and checks a whole snapshot. Its error is a *ReadError. progress is called for each key.
 func Verify(in *snapshot.Chain, progress func(keys int)) (*Summary, error) {
 	// Without a cluster, runs and cron jobs stay as they are. That changes no count of keys.

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"chainmail/internal/actors/codec"
-	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/schema"
 	"chainmail/internal/textio"
 )
@@ -25,12 +24,8 @@ type JSONLines struct {
 	example string // of an object, for errors; without one, they show the whole schema
 }
 
-// NewJSONLines returns a reader of r. name is the file name for error messages.
-func NewJSONLines(r io.Reader, name string) *JSONLines {
-	return newJSONLines(r, name, host.MaxRowBytes)
-}
-
-func newJSONLines(r io.Reader, name string, maxBytes int) *JSONLines {
+// NewJSONLines returns a reader of r, whose objects have at most maxBytes. name is for errors.
+func NewJSONLines(r io.Reader, name string, maxBytes int) *JSONLines {
 	feed := &lineFeed{lines: textio.NewLines(r, name, maxBytes), maxBytes: maxBytes}
 	return &JSONLines{feed: feed, decoder: codec.NewJSONReader(feed)}
 }

@@ -21,7 +21,7 @@ import (
 
 // FromLines returns the rows of a JSON Lines file. name is the file name for error messages.
 func FromLines(r io.Reader, name string) iter.Seq2[transfer.Record, error] {
-	in := NewJSONLines(r, name)
+	in := NewJSONLines(r, name, host.MaxRowBytes)
 	in.example = `{"key": "NAME", "state": {"FIELD": VALUE, ...}}, as an export does`
 	return fromRows(name, func(row *transfer.Row) (int, error) { return in.Next(row) })
 }

@@ -19,7 +19,7 @@ type exported struct {
 
 // FromExport returns the rows of a file of `kv export`, for an import. name is the file name for error messages.
 func FromExport(r io.Reader, name string) iter.Seq2[transfer.Record, error] {
-	in := newJSONLines(r, name, maxKVObjectBytes)
+	in := NewJSONLines(r, name, maxKVObjectBytes)
 	var x exported
 	values := Checked(name, kinds.MaxValue, func() (row transfer.Record, err error) {
 		x = exported{}
