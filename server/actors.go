@@ -107,10 +107,7 @@ func actorsShowCmd(c *cli) *cobra.Command {
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		es, err := api.Explain.At(args[0], args[1]).Call(ctx, cl, nil)
-		if err != nil {
-			return err
-		}
-		return c.Print(es, func(w io.Writer) {
+		return c.printResult(es, err, func(w io.Writer) {
 			if len(es) > 0 {
 				fmt.Fprintf(w, "owner %s, replicas %s, next %s, version %d %s\n\n",
 					dash(es[0].Owner), strings.Join(es[0].Replicas, " "), strings.Join(es[0].Next, " "), es[0].Version, es[0].Stage)

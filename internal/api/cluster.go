@@ -304,11 +304,7 @@ func (h *clusterHandlers) changes(_ context.Context, _ *http.Request, _ NoBody) 
 }
 
 func (h *clusterHandlers) plan(ctx context.Context, _ *http.Request, q admin.ChangeRequest) (admin.ChangePlan, error) {
-	p, err := h.node.Coordinator().Plan(ctx, q)
-	if err != nil {
-		return admin.ChangePlan{}, err
-	}
-	return p, nil
+	return h.node.Coordinator().Plan(ctx, q)
 }
 
 func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
