@@ -89,9 +89,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if len(cfg.Members) == 0 {
 		return nil, errors.New("client: the configuration names no member")
 	}
-	if cfg.ClusterName == "" {
-		cfg.ClusterName = transport.DefaultCluster
-	}
+	cfg.ClusterName = cmp.Or(cfg.ClusterName, transport.DefaultCluster)
 	tc := transport.Config{Dial: cfg.Dial, ClusterKeys: cfg.ClusterKeys, Watches: calls.KindWatch}
 	tc.Logger = logging.Sampled(logging.New(cfg.Logger))
 	if len(cfg.Token) > calls.MaxToken {

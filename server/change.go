@@ -115,9 +115,7 @@ func changeApplyCmd(c *cli) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if *expect != 0 {
-			q.ExpectVersion = *expect
-		}
+		q.ExpectVersion = cmp.Or(*expect, q.ExpectVersion)
 		q.Key = *key
 		// Only --members names the whole ring. Scripts repeat that command, so it needs targetChange,
 		// which accepts a change that is already running or done.

@@ -220,8 +220,7 @@ const pollTimeout = 2 * time.Second
 
 // isTransient reports whether a later attempt may succeed after err.
 func isTransient(err error) bool {
-	var p *api.Problem
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*api.Problem](err); ok {
 		return p.Code == "no-leader" || p.Code == "not-ready" || p.Code == "unavailable" || p.Code == "closed"
 	}
 	return errors.Is(err, api.ErrNoEndpoint)

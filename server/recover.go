@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -75,12 +76,7 @@ func (c *cli) recover(ctx context.Context, cl *api.Client, q admin.RecoveryReque
 // hasUnavailableKeys reports whether some keys are unavailable because a majority of their replicas
 // is on the lost members.
 func hasUnavailableKeys(p admin.LossPlan) bool {
-	for _, x := range p.Types {
-		if x.Empty+x.Behind > 0 {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(p.Types, func(x admin.LossOfType) bool { return x.Empty+x.Behind > 0 })
 }
 
 func recoveryTable(w io.Writer, p admin.RecoveryPlan, now time.Time) {

@@ -361,9 +361,8 @@ var handlerCodes = []string{"handler-failed", "not-found", "stamp-mismatch", "du
 // member.
 func mayRetry(err error, retry retryPolicy) bool {
 	var p *Problem
-	var n *errNotSent
 	switch {
-	case errors.As(err, &n):
+	case errors.As(err, new(*errNotSent)):
 		return true
 	case !errors.As(err, &p) || p.Expired:
 		return false
