@@ -90,9 +90,12 @@ func (t *trial) NoteWrites(puts []protocol.Put) {
 		return
 	}
 	// A change of a large copy costs a read of all its pages, so it is tried only if something hints at a finding.
-	isRollout := len(t.Placement().TypeSets) > 1 || t.Placement().Running != nil
-	code := host.Code(t.Host.Types())
-	mayDiffer := slices.ContainsFunc(t.Placement().Members, func(m membership.Member) bool { return m.Code != code })
+	placement, code := t.Placement(), host.Code(t.Host.Types())
+	mayDiffer := slices.ContainsFunc(placement.Members, func(m membership.Member) bool { return m.Code != code })
+	isRollout := mayDiffer
+	if placement.Cluster() < upgrade.Codes {
+		isRollout = len(placement.TypeSets) > 1 || placement.Running != nil
+	}
 	for i := range puts {
 		p := &puts[i]
 		d := t.types()[p.Key.Type]
