@@ -16,8 +16,9 @@ import (
 //   - Its header always begins with longMarker, so that it can be removed without knowing the type.
 //   - A value in an interface is not refused if its type has no typeName. It arrives as the codec decodes it.
 
-func messagePage(c Codec, t reflect.Type) *Page {
-	return &Page{codec: c, layout: layoutOf(baseFor(c, t), t), isMessage: true}
+// messagePage returns a value, which saves each message an allocation.
+func messagePage(c Codec, t reflect.Type) Page {
+	return Page{codec: c, layout: layoutOf(baseFor(c, t), t), isMessage: true}
 }
 
 // MarshalMessage encodes the message that v points to.
@@ -26,7 +27,8 @@ func MarshalMessage(c Codec, v any) ([]byte, error) {
 	if c == Protobuf && EncodesNatively(c, t) { // it loses nothing, so decoding it again would be wasted
 		return c.Marshal(v)
 	}
-	body, err := messagePage(c, t).Encode(v)
+	page := messagePage(c, t)
+	body, err := page.Encode(v)
 	if errors.Is(err, errUndecodable) { // the receiver may have another program, or may ignore an answer
 		return c.Marshal(v)
 	}
@@ -38,7 +40,8 @@ func UnmarshalMessage(c Codec, body []byte, v any) error {
 	if c != JSON && !bytes.HasPrefix(body, longMarker) {
 		return c.Unmarshal(body, v)
 	}
-	return messagePage(c, reflect.TypeOf(v).Elem()).Decode(body, v)
+	page := messagePage(c, reflect.TypeOf(v).Elem())
+	return page.Decode(body, v)
 }
 
 // CutAnnotation splits a message into its header, which may be empty, and the bytes of its codec.
@@ -63,7 +66,8 @@ func (m *Message) measureHeader(body, header []byte) int {
 	if n > MaxDecodedBytes {
 		return n
 	}
-	a, _, _ := messagePage(m.codec, m.t).split(body) // if this fails, so does decoding
+	page := messagePage(m.codec, m.t)
+	a, _, _ := page.split(body) // if this fails, so does decoding
 	return n + a.measure(m.valueBytes)
 }
 

@@ -58,7 +58,8 @@ func TestAnnotationCannotExceedBoundOnMemory(t *testing.T) {
 	nulls, _ := CBOR.Marshal(make([]any, 200_000))
 	value, _ := CBOR.Marshal(&sentValue{Any: make([]any, 1000)})
 	m := messageFor[sentValue](CBOR)
-	header := messagePage(CBOR, m.t).header
+	page := messagePage(CBOR, m.t)
+	header := page.header
 	field := func(name string, a annotation) *annotation { return new(annotation).withPart(name, &a) }
 	for name, a := range map[string]*annotation{
 		"a type with an array": field("Any", annotation{Type: "[][1000000]uint8"}),
