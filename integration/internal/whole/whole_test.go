@@ -32,8 +32,8 @@ const (
 
 // fixedSeeds draw a rollout, other indexes, a declared loss, removals, faults of disks, and low limits
 // with and without workers. The last one has a suspension and a replaced program. They make few calls; a seed
-// with many takes ten times as long. The gate runs the first three.
-var fixedSeeds = []uint64{1, 19, ingestingSeed, 70, 104, 108}
+// with many takes ten times as long. The gate runs the first two.
+var fixedSeeds = []uint64{19, ingestingSeed, 1, 70, 104, 108}
 
 // ingestingSeed lets durable members join a ring with keys.
 const ingestingSeed = 25
@@ -60,7 +60,7 @@ func TestWhole(t *testing.T) {
 		})
 	}
 	if *seeds == 0 {
-		for _, seed := range fixedSeeds[:testenv.ByTier(0, 3, len(fixedSeeds))] {
+		for _, seed := range fixedSeeds[:testenv.ByTier(0, 2, len(fixedSeeds))] {
 			run(seed)
 		}
 	}
