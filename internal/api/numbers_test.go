@@ -23,8 +23,8 @@ var counts = strings.Fields(`adopted after age_ns applied_index archive_bytes at
 	bulk_bytes_out busy_duration_ns bytes calls clock_offset_ns compaction_debt_bytes disk_bytes duration_ns ended_at
 	ended_version every_ns failed first for_ns free_bytes from id lag last_contact_ns last_error_age_ns last_index
 	left_ms len log_lag marked next offset p50_ns p99_ns raised_from raised_to rate receives_bytes refused_messages
-	reserve_bytes restored resumed revision sends_bytes seq skipped_entries snapshot started_at started_version step sum
-	taken_keys term time_left_ns to token types uptime_ns version`)
+	reserve_bytes restored resumed revision sends_bytes seq since skipped_entries snapshot started_at started_version step
+	sum taken_keys term time_left_ns to token types uptime_ns version`)
 
 // ids are the random numbers in answers. They come from store.NewIncarnation and store.NewStart.
 var ids = []string{"incarnation", "nonce", "start"}
