@@ -118,3 +118,13 @@ func (w *world) allowForComparison(at time.Duration) {
 	}
 	w.allowDelay(delay)
 }
+
+// allowForNewMajority tells the model that returning members may move the cluster time. Replicas refuse an owner
+// whose time is far from theirs, until both have followed.
+func (w *world) allowForNewMajority() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.script.clocksAgree() {
+		w.allowDelay(compareDelay)
+	}
+}

@@ -97,6 +97,7 @@ func (f *featureRun) runMaintenance(s Step, ring []int) bool {
 		ok = f.suspend(victim)
 	case DeclareLost:
 		ok = f.declareLost(victim, ring[1], ring[2])
+		f.allowForNewMajority()
 	}
 	time.Sleep(reconnectDelay)
 	if !ok || !f.settle() {
