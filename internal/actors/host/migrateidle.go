@@ -20,6 +20,9 @@ const (
 	maxMigrations   = 16               // concurrent migrations; bounds their memory use
 	migratePage     = 256              // keys per listing request
 	migrateTimeout  = time.Minute      // for migrating one key
+	// maxPageTime is the most that one listing request adds to the duration of a scan. Otherwise a disk that
+	// hangs for seconds would delay the next scan by minutes or hours.
+	maxPageTime = 100 * time.Millisecond
 )
 
 // CopyLister lists the copies that a member holds. *engine.Engine implements it.
@@ -46,12 +49,11 @@ func (h *Host) MigrateIdle(ctx context.Context, copies CopyLister) {
 		before := h.cfg.Caller.Placements.Placement()
 		pause := migrateInterval
 		for _, d := range types {
-			began := time.Now()
 			var found int64
-			err := h.eachInShare(ctx, copies, d, d.isOld, func(string) { found++ })
+			scanning, err := h.eachInShare(ctx, copies, d, d.isOld, func(string) { found++ })
 			if err == nil { // a failed scan counts too few keys; the next round repeats it
 				// A scan reads all keys of the type, so the pause grows with its duration.
-				pause += pausePerScan * time.Since(began)
+				pause += pausePerScan * scanning
 				h.migrateType(ctx, copies, d, found)
 			}
 		}
@@ -102,12 +104,8 @@ func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selec
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	semaphore := make(chan struct{}, maxMigrations)
-	began := time.Now()
-	var waited time.Duration
-	h.eachInShare(ctx, copies, d, selects, func(key string) {
-		asked := time.Now()
+	scanning, _ := h.eachInShare(ctx, copies, d, selects, func(key string) { // the next scan finds what is left
 		semaphore <- struct{}{}
-		waited += time.Since(asked)
 		wg.Go(func() {
 			defer func() { <-semaphore }()
 			ctx, done := context.WithTimeout(ctx, migrateTimeout)
@@ -115,13 +113,14 @@ func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selec
 			ended(key, d.Convert(ctx, calls.Of(h.cfg.Node), key))
 		})
 	})
-	return time.Since(began) - waited
+	return scanning
 }
 
 // eachInShare calls f for each key of type d whose pages pass the filter selects, and of which this
-// member is the first replica that maintains the type. That is usually the owner.
+// member is the first replica that maintains the type. That is usually the owner. It returns the
+// time that it has spent on listing them.
 func (h *Host) eachInShare(ctx context.Context, copies CopyLister, d *Type, selects func(protocol.Pages) bool,
-	f func(key string)) error {
+	f func(key string)) (scanning time.Duration, err error) {
 	var absent []string // Copies returns a key's pages only on its first replica that is not one of these
 	p := h.cfg.Caller.Placements.Placement()
 	for _, m := range p.Members {
@@ -130,11 +129,12 @@ func (h *Host) eachInShare(ctx context.Context, copies CopyLister, d *Type, sele
 		}
 	}
 	for page := (protocol.Listing{More: true}); page.More; {
-		var err error
+		began := time.Now()
 		q := protocol.CopyQuery{Index: protocol.ByName, Type: d.Name, After: page.Next, Limit: migratePage, Without: absent}
 		page, err = copies.Copies(ctx, q)
+		scanning += min(time.Since(began), maxPageTime)
 		if err != nil {
-			return err
+			return scanning, err
 		}
 		for _, x := range page.Copies {
 			if selects(protocol.NewPages(x.Pages)) {
@@ -142,7 +142,7 @@ func (h *Host) eachInShare(ctx context.Context, copies CopyLister, d *Type, sele
 			}
 		}
 	}
-	return ctx.Err()
+	return scanning, ctx.Err()
 }
 
 // Convert migrates the state of a key to the current schema version, unless it already has it.
