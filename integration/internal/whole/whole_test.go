@@ -31,7 +31,7 @@ const (
 )
 
 // fixedSeeds draw a rollout, other indexes, a declared loss, removals, faults of disks, and low limits
-// with and without workers. The last one has a suspension and a replaced program. They make few calls; a seed
+// with and without workers. Seed 108 has a suspension and a replaced program. They make few calls; a seed
 // with many takes ten times as long. The gate runs the first two.
 // In 12012, the cluster time goes back before a restore. In 12091, a disk hangs while an index is built.
 var fixedSeeds = []uint64{19, ingestingSeed, 1, 70, 104, 108, 12012, 12091}
