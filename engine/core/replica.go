@@ -21,7 +21,8 @@ type replica struct {
 // Otherwise it returns CodeSkewed (the two differ on the time), CodeStale (the sender's placement is too
 // old), CodeMoved (this member is not a replica) or CodeReceiving (it is not ready to serve the key yet).
 func (r *replica) admit(m *protocol.Message, s *slot) protocol.Code {
-	if isSkewed(m.Wall, r.env.wallSeconds()) {
+	// After a jump, this member's handlers and its last tick may differ. Its own copy must not fall behind for that.
+	if m.From != r.env.cfg.Self && isSkewed(m.Wall, r.env.wallSeconds()) {
 		return protocol.CodeSkewed // one of the two may have been suspended, which its own clocks cannot show
 	}
 	p := r.cluster.place(s)

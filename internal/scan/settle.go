@@ -95,12 +95,12 @@ func (r *Scanner) settleExpiry(ctx context.Context, c *listAttempt, k protocol.K
 }
 
 // source returns the member from which to fetch a key whose replicas disagree. That is the owner,
-// unless it did not answer the request for its copies. Calls may still reach such an owner through
-// other members, but requests for copies are not forwarded. In that case, each try picks another
-// of the replicas that answered. They are a majority, so one of them has each committed state.
+// at first. But its copy may be behind, or it may not have answered the request for its copies, which
+// is not forwarded as calls are. So each further try picks another of the replicas that answered.
+// They are a majority, so one of them has each committed state.
 func (c *listAttempt) source(k protocol.Key, owner string, try int) string {
 	answered := slices.DeleteFunc(slices.Concat(c.replicaSets(k)...), func(id string) bool { return c.answers[id] == nil })
-	if c.answers[owner] != nil || len(answered) == 0 {
+	if try == 0 && c.answers[owner] != nil || len(answered) == 0 {
 		return owner
 	}
 	return answered[try%len(answered)]
