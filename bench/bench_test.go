@@ -123,14 +123,14 @@ func TestARunReplacesAllResults(t *testing.T) {
 	new := formatResults([]result{{Name: "write/256", Ours: 12345.6,
 		Unit: "writes/s", Beside: "x", Theirs: 2, Ratio: 0.123, Target: 1, Rounds: 5}}, "today")
 	got := results.ReplaceAllLiteralString("# Before\n\n"+old+"\nAfter | this.\n", new)
-	want := "# Before\n\nMeasured on today.\n\n| row | what | Chainmail | beside | ratio | rounds |\n|---|---|---|---|---|---|\n" +
-		"| `write/256` | replicated writes in memory, 256 in flight | 12346 writes/s | x 2.00 | 0.12 | 5 |\n\nAfter | this.\n"
+	want := "# Before\n\nMeasured on today.\n\n| row | what | Chainmail | compared with | ratio | rounds |\n|---|---|---|---|---|---|\n" +
+		"| `write/256` | replicated writes in memory, 256 in flight | 12346 writes/s | x: 2.00 | 0.12 | 5 |\n\nAfter | this.\n"
 	if got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 
-// No result is left out of the page, however bad it is.
+// No published row is left out of the page, however bad its result is.
 func TestPageHasThePublishedRows(t *testing.T) {
 	text, err := os.ReadFile(page)
 	if err != nil {
@@ -146,6 +146,12 @@ func TestPageHasThePublishedRows(t *testing.T) {
 	}
 	for _, r := range chosen {
 		want = append(want, r.name)
+		if r.theirs.part == "" {
+			t.Errorf("the published row %s compares with a constant, want a number from the same run", r.name)
+		}
+	}
+	if !slices.Equal(want, published) {
+		t.Errorf("--write measures the rows %v, want %v", want, published)
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("%s has the rows %v, want %v; run go run . --write", page, got, want)

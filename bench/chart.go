@@ -16,7 +16,6 @@ var chartFile = filepath.Join("..", "docs", "internals", "benchmarks.svg")
 var chartRows = [][2]string{
 	{"move/replace/rate", "Handoff to a new member, on disk"},
 	{"durable/1", "Durable writes, 1 in flight"},
-	{"durable/64", "Durable writes, 64 in flight"},
 	{"durable/256", "Durable writes, 256 in flight"},
 	{"write/256", "Writes in memory, 256 in flight"},
 	{"messages/send", "Durable messages, 64 in flight"},
@@ -57,15 +56,15 @@ func drawChart(page string) []byte {
 			color = "#c4552d"
 		}
 		text(16, "", r[1])
-		text(peerX, ` fill="#59636e"`, cells[2][:strings.LastIndex(cells[2], " ")])
+		text(peerX, ` fill="#59636e"`, cells[2][:strings.LastIndex(cells[2], ":")])
 		fmt.Fprintf(&bars, `<rect x="%d" y="%d" width="%d" height="18" fill="%s"/>`+"\n", axisX+min(width, 0), y, max(width, -width), color)
 		text(axisX+max(width, 0)+6, "", fmt.Sprintf("%#.2g× (%s)", ratio, cells[1]))
 		y += lineHeight
 	}
 	return fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13">
 <rect width="100%%" height="100%%" rx="6" fill="#fff"/>
-<text x="16" y="26" font-size="15" font-weight="bold">Throughput of three members on 2 cores, beside a peer or floor in the same run</text>
-<text x="%d" y="52" fill="#59636e">beside</text>
+<text x="16" y="26" font-size="15" font-weight="bold">Throughput of three members on 2 cores, relative to another system in the same run</text>
+<text x="%d" y="52" fill="#59636e">compared with</text>
 <text x="%d" y="52" fill="#c4552d" text-anchor="end">← slower</text>
 <text x="%d" y="52" fill="#1a7f64">faster →</text>
 %s<path d="M%d 40V%d" stroke="#59636e"/>

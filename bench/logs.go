@@ -45,9 +45,10 @@ func logRows() []row {
 	return []row{
 		{name: "log/append", what: "durable appends to the logs of 1,000 keys, 256 in flight", unit: "appends/s",
 			ours: source{"append 256 DIR", "appends"}, beside: "durable writes", theirs: source{"append 256 DIR", "writes"}, target: 0.7},
-		{name: "log/nats/many", what: "the same from a Go client, beside 1,000 subjects of a stream", unit: "appends/s",
+		{name: "log/nats/many", unit: "appends/s",
+			what: "durable appends from a Go client to 1,000 logs (NATS: subjects), 256 in flight",
 			ours: source{"stream 256 DIR many", "rate"}, beside: nats, theirs: source{"nats 256 DIR many", "rate"}, target: 2},
-		{name: "log/nats/one", what: "the same to one key, beside one subject", unit: "appends/s",
+		{name: "log/nats/one", what: "the same to one log (NATS: one subject)", unit: "appends/s",
 			ours: source{"stream 256 DIR one", "rate"}, beside: nats, theirs: source{"nats 256 DIR one", "rate"}, target: 2},
 		{name: "log/nats/delay", what: "from the call of an append until a follower has it, 1 in flight: median", unit: "µs", less: true,
 			ours: source{"stream 1 DIR delay", "p50"}, beside: nats, theirs: source{"nats 1 DIR delay", "p50"}},

@@ -27,7 +27,7 @@ func moveRows() []row {
 		countRow("replace/wire", "bytes of transfers for each moved one", "bytes", source{replacePart, "wire"}, 1.3),
 		processorRow("replace", source{replacePart, "processor"}, moveFloor),
 		{name: "replace/rate", what: "keys moved while one of three members with 300,000 keys is replaced", unit: "keys/s",
-			ours: source{replacePart, "rate"}, beside: "floor: a plain copy", theirs: source{moveFloor, "rate"}},
+			ours: source{replacePart, "rate"}, beside: "a plain copy", theirs: source{moveFloor, "rate"}},
 		timeRow("replace/time", "duration of the replacement", replacePart, ""),
 		countRow("restart/reads", "a member is killed and restarted: records read for each of its keys",
 			"records", source{restartPart, "reads"}, 1.2),

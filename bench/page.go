@@ -16,16 +16,24 @@ import (
 // page is the file with the results of one run on a quiet machine.
 var page = filepath.Join("..", "docs", "internals", "benchmarks.md")
 
-// published selects the rows of the page, as arguments of the command would.
+// published names the rows of the page: those that a user would ask for, whether the result is good or bad.
+// Each compares two numbers in the same unit, so that a ratio of 1 is par.
 var published = []string{
-	"write", "durable", "messages", "workflow", "expiry/p99", "overload/put", "move/replace/rate", "change/baseline/shrink",
-	"log", "transfer", "move/snapshot/unchanged", "durable-outside", "outside", "waits",
+	"write/1/own", "write/256",
+	"durable/1", "durable/256", "durable-outside/go", "durable-outside/http",
+	"messages/send", "messages/idempotent",
+	"workflow/1", "workflow/1/dbos", "workflow/256", "workflow/256/dbos",
+	"expiry/p99", "overload/put",
+	"move/replace/rate", "change/baseline/shrink/time", "change/baseline/shrink/p99",
+	"log/nats/many", "log/nats/one",
+	"transfer/import", "transfer/1m/export/per-row",
+	"waits/small/longest",
 }
 
-// pageRows returns the rows that --write measures. It omits those that only compare with a target.
+// pageRows returns the rows that --write measures, in the order of rows.
 func pageRows() ([]row, error) {
-	chosen, err := choose(rows, published, false)
-	return slices.DeleteFunc(chosen, func(r row) bool { return r.beside == wantedName }), err
+	chosen, err := choose(rows, published, false) // also returns the rows below each name
+	return slices.DeleteFunc(chosen, func(r row) bool { return !slices.Contains(published, r.name) }), err
 }
 
 // results matches the part of the page that a run replaces: a sentence, and the table after it.
@@ -50,10 +58,11 @@ func writePage(got []result) error {
 // formatResults returns the part of the page that results matches.
 func formatResults(got []result, when string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Measured on %s.\n\n| row | what | Chainmail | beside | ratio | rounds |\n|---|---|---|---|---|---|\n", when)
+	fmt.Fprintf(&b, "Measured on %s.\n\n", when)
+	b.WriteString("| row | what | Chainmail | compared with | ratio | rounds |\n|---|---|---|---|---|---|\n")
 	for _, g := range got {
 		r := rows[slices.IndexFunc(rows, func(r row) bool { return r.name == g.Name })]
-		fmt.Fprintf(&b, "| `%s` | %s | %s %s | %s %s | %s | %d |\n",
+		fmt.Fprintf(&b, "| `%s` | %s | %s %s | %s: %s | %s | %d |\n",
 			g.Name, r.what, number(g.Ours), g.Unit, g.Beside, number(g.Theirs), number(g.Ratio), g.Rounds)
 	}
 	return b.String()

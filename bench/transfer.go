@@ -24,8 +24,8 @@ const (
 	manyRowsPart = "transfer 1000000 DIR customer"
 	// transferMemoryBytes is the memory for which a member without a limit sizes its caches.
 	transferMemoryBytes = 1 << 30
-	// maxTransferGrowth is by how much the processor time may grow with ten times the rows.
-	maxTransferGrowth = 12
+	// maxTransferGrowth is by how much the processor time per row may grow with ten times the rows.
+	maxTransferGrowth = 1.2
 	// maxMemoryGrowth allows for the buffers that few rows do not fill, and for the garbage collector.
 	maxMemoryGrowth = 1.25
 )
@@ -41,7 +41,7 @@ func transferRows() []row {
 				less: true, ours: source{manyRowsPart, verb + "/" + value}, beside: "100,000 rows",
 				theirs: source{fewRowsPart, verb + "/" + value}, target: 1 / growth, slow: "6 minutes"}
 		}
-		rows = append(rows, grown("processor", "processor time of the command and all members", "s", maxTransferGrowth),
+		rows = append(rows, grown("per-row", "processor time per row, of the command and all members", "µs", maxTransferGrowth),
 			grown("memory", "peak resident anonymous memory of the command", "MiB", maxMemoryGrowth))
 	}
 	return rows
@@ -80,7 +80,7 @@ func partTransfer(count int, dir, typ string) (values, error) {
 		if err != nil {
 			return nil, err
 		}
-		v[verb+"/processor"] = used.Processor.Seconds()
+		v[verb+"/per-row"] = us(used.Processor) / float64(count)
 		v[verb+"/memory"] = float64(a.commandMemory.takePeak()) / (1 << 20)
 	}
 	return v, a.checkCopies(count)
