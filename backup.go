@@ -20,6 +20,9 @@ type Backup struct {
 	Every time.Duration // time between two backups; default 15 minutes
 	Full  time.Duration // time between two full backups; the others have only the changes; default 24 hours
 	Keep  time.Duration // how long backups are kept; default 30 days; negative: forever
+	// Verify is the time between two reads of the newest backups, which find damage by their medium. The default
+	// is 30 minutes. In Amazon S3, which verifies its media itself, it is 30 days.
+	Verify time.Duration
 }
 
 func (b Backup) check() error {
@@ -28,6 +31,8 @@ func (b Backup) check() error {
 		return fmt.Errorf("config: backup.every is %s; at least %s is needed", b.Every, backup.MinEvery)
 	case b.Full < 0:
 		return fmt.Errorf("config: backup.full is %s; it must not be negative", b.Full)
+	case b.Verify < 0:
+		return fmt.Errorf("config: backup.verify is %s; it must not be negative", b.Verify)
 	case b.To == "":
 		return nil
 	}
@@ -57,7 +62,7 @@ func (n *parts) openBackups() error {
 	b := n.cfg.Backup
 	dest, err := b.open(n.cfg.DataDir)
 	policy := backup.Policy{Every: cmp.Or(b.Every, backup.DefaultEvery), Full: cmp.Or(b.Full, backup.DefaultFull),
-		Keep: cmp.Or(b.Keep, backup.DefaultKeep), Off: b.To == backup.None}
+		Keep: cmp.Or(b.Keep, backup.DefaultKeep), Verify: b.Verify, Off: b.To == backup.None}
 	self := member.Backups{Coordinator: n.coord, Self: n.self, Account: &n.budget.Backups}
 	n.backups = backup.NewScheduler(self, dest, policy, n.log.Named("backup"))
 	return err

@@ -15,15 +15,9 @@ import (
 	"chainmail/internal/snapshot"
 )
 
-const (
-	// auditInterval is how often the leader lists its backups. That shows each file that was deleted or written to.
-	auditInterval = 5 * time.Minute
-	// Only a read finds damage by the medium. The leader reads the newest chain again after minRereadInterval,
-	// or as much later as keeps these average rates. A bucket checks its media itself, and may bill each byte.
-	minRereadInterval       = 30 * time.Minute
-	directoryBytesPerSecond = 4 << 20
-	bucketBytesPerSecond    = 64 << 10
-)
+// auditInterval is how often the leader lists its backups. That shows each file that was deleted or written to.
+// Only a read finds damage by the medium; see Policy.Verify.
+const auditInterval = 5 * time.Minute
 
 // reading is what the leader has found when it last read a file to its end.
 type reading struct {
@@ -46,7 +40,7 @@ func (l *leader) audit(ctx context.Context, c *Catalog) error {
 		if l.reads > 0 { // the audit that is waiting for this one reads the others
 			chain = slices.DeleteFunc(chain, func(b Backup) bool { return !hasChanged[b.Number] })
 		}
-		err = l.readChain(ctx, c, chain, time.Now().Add(-l.rereadInterval(chain)))
+		err = l.readChain(ctx, c, chain, time.Now().Add(-l.policy.verifyInterval(l.dest)))
 	}
 	return cmp.Or(err, l.report(ctx, c))
 }
@@ -67,14 +61,6 @@ type watchedReader struct {
 func (r watchedReader) Read(p []byte) (int, error) {
 	r.before()
 	return r.Reader.Read(p)
-}
-
-func (l *leader) rereadInterval(chain []Backup) time.Duration {
-	rate := int64(directoryBytesPerSecond)
-	if l.dest.Bucket != "" {
-		rate = bucketBytesPerSecond
-	}
-	return max(minRereadInterval, time.Duration(totalBytes(chain)/rate)*time.Second)
 }
 
 // readChain reads the files that were not read since the given time, up to the first damaged one.

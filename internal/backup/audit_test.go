@@ -39,7 +39,7 @@ func TestDamageIsReportedAndBeginsANewChain(t *testing.T) {
 		"deleted":     {func(c *cluster, i int) { c.edit(i, deleteFile) }, auditInterval},
 		"cut":         {func(c *cluster, i int) { c.edit(i, func(b []byte) []byte { return b[:len(b)-1] }) }, auditInterval},
 		"overwritten": {func(c *cluster, i int) { c.edit(i, overwrite) }, auditInterval},
-		"rotten":      {func(c *cluster, i int) { c.rot(i, overwrite) }, minRereadInterval + auditInterval},
+		"rotten":      {func(c *cluster, i int) { c.rot(i, overwrite) }, defaultVerify + auditInterval},
 		"rotten, with a new leader": {func(c *cluster, i int) {
 			c.rot(i, overwrite)
 			c.restart()
@@ -202,21 +202,31 @@ func TestBackupCountsOnlyAfterItIsReadBack(t *testing.T) {
 	}
 }
 
-func TestAuditsReadLittle(t *testing.T) {
-	withCluster(t, Policy{Every: 1000 * time.Hour, Full: 1000 * time.Hour}, func(t *testing.T, c *cluster) {
-		time.Sleep(4 * time.Hour)
-		size := int(c.catalog().Newest().Bytes)
-		c.locked(func() {
-			if got := c.bytesRead / size; got < 4 || got > 9 {
-				t.Errorf("a small backup was read %d times in 4 hours, want once or twice in each hour", got)
-			}
+func TestAuditsReadAsOftenAsThePolicySays(t *testing.T) {
+	for name, x := range map[string]struct {
+		verify     time.Duration
+		isInAmazon bool
+		want       int // reads in 7 hours, after the first
+	}{
+		"default":           {want: 12},
+		"default in Amazon": {isInAmazon: true},
+		"set":               {verify: 3 * time.Hour, want: 2},
+		"set in Amazon":     {verify: 3 * time.Hour, isInAmazon: true, want: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, Policy{Every: 1000 * time.Hour, Full: 1000 * time.Hour, Verify: x.verify}, func(t *testing.T, c *cluster) {
+				size := int(c.catalog().Newest().Bytes)
+				c.locked(func() {
+					c.isInAmazon = x.isInAmazon
+					c.bytesRead = 0
+				})
+				time.Sleep(7 * time.Hour)
+				c.locked(func() {
+					if got := c.bytesRead / size; got != x.want {
+						t.Errorf("the backup was read %d times, want %d", got, x.want)
+					}
+				})
+			})
 		})
-		c.stop()
-		c.location.Bucket = "b"
-		c.start(rarely)
-		l := leader{Scheduler: c.scheduler}
-		if got := l.rereadInterval([]Backup{{Bytes: 100e9}}); got < 17*24*time.Hour {
-			t.Errorf("100 GB in a bucket are read every %s, want at most 6 GB a day", got)
-		}
-	})
+	}
 }

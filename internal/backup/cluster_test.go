@@ -34,18 +34,19 @@ type cluster struct {
 	scheduler *Scheduler
 	stop      func()
 
-	mu        sync.Mutex
-	placement membership.Placement
-	isDeposed bool
-	skew      time.Duration
-	files     map[string][]byte
-	writes    map[string]int // by file, for its tag
-	bytesRead int
-	faults    map[string]func() error // by the method of the store
-	location  destination.Location
-	pages     int // that each save reads before the key
-	handovers int
-	dataBytes int64
+	mu         sync.Mutex
+	placement  membership.Placement
+	isDeposed  bool
+	skew       time.Duration
+	files      map[string][]byte
+	writes     map[string]int // by file, for its tag
+	bytesRead  int
+	isInAmazon bool
+	faults     map[string]func() error // by the method of the store
+	location   destination.Location
+	pages      int // that each save reads before the key
+	handovers  int
+	dataBytes  int64
 }
 
 // withCluster runs f in virtual time, just after the first backup.
@@ -256,6 +257,11 @@ func (m memory) Delete(_ context.Context, name string) error {
 func (memory) DeleteUploads(context.Context, string, func(string) bool) error { return nil }
 
 func (memory) Close() {}
+
+func (m memory) IsInAmazon() (is bool) {
+	m.c.locked(func() { is = m.c.isInAmazon })
+	return is
+}
 
 type memoryUpload struct {
 	memory

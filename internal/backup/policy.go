@@ -1,10 +1,12 @@
 package backup
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"chainmail/admin"
+	"chainmail/internal/backup/destination"
 )
 
 // The defaults and limits of a Policy.
@@ -12,6 +14,10 @@ const (
 	DefaultEvery = 15 * time.Minute
 	DefaultFull  = 24 * time.Hour
 	DefaultKeep  = 30 * 24 * time.Hour
+	// defaultVerify leaves 25 minutes for the read, if damage is to be found within an hour.
+	defaultVerify = 30 * time.Minute
+	// defaultVerifyInAmazon is long, because Amazon S3 verifies its media itself, and may bill each byte.
+	defaultVerifyInAmazon = 30 * 24 * time.Hour
 	// MinEvery is the resolution of the times in names.
 	MinEvery = time.Second
 	// maxChainFiles bounds the files that a restore has open. It suffices for a day of one in each minute.
@@ -20,10 +26,11 @@ const (
 
 // Policy says when backups are made and deleted. Its methods are pure.
 type Policy struct {
-	Every time.Duration // between the beginnings of two backups
-	Full  time.Duration // the same for full ones
-	Keep  time.Duration // negative: forever
-	Off   bool          // a member without a destination ends the cluster's schedule; see None
+	Every  time.Duration // between the beginnings of two backups
+	Full   time.Duration // the same for full ones
+	Keep   time.Duration // negative: forever
+	Verify time.Duration // between two reads of the newest chain; 0: the default for the destination
+	Off    bool          // a member without a destination ends the cluster's schedule; see None
 }
 
 // None is the destination with which an operator ends backups on purpose.
@@ -38,6 +45,14 @@ func (p Policy) retention() time.Duration {
 		return -1
 	}
 	return p.Keep + p.Full
+}
+
+// verifyInterval returns the time after which a file in dest is read again.
+func (p Policy) verifyInterval(dest *destination.Destination) time.Duration {
+	if dest.IsInAmazon() {
+		return cmp.Or(p.Verify, defaultVerifyInAmazon)
+	}
+	return cmp.Or(p.Verify, defaultVerify)
 }
 
 // timeLeft returns how much remains of a period that began with b. Nothing remains if b is from the

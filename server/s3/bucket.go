@@ -72,6 +72,8 @@ func open(l destination.Location) (destination.Store, error) {
 	return b, nil
 }
 
+func (b *bucket) IsInAmazon() bool { return s3utils.IsAmazonEndpoint(*b.core.EndpointURL()) }
+
 // isFromStore reports whether the store has sent an error. The library invents a code for the plain answer of a
 // proxy, such as NoSuchKey for any 404.
 func isFromStore(e minio.ErrorResponse) bool { return e.XMLName.Local != "" || e.RequestID != "" }

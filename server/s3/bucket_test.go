@@ -160,6 +160,20 @@ func TestUploadAsksForEncryption(t *testing.T) {
 }
 
 // With a region, a URL is signed without a request.
+func TestOnlyAmazonsHostsCountAsAmazon(t *testing.T) {
+	t.Setenv("AWS_ENDPOINT_URL", "")
+	for endpoint, want := range map[string]bool{"": true, "https://s3.eu-west-1.amazonaws.com": true, "http://127.0.0.1:9000": false} {
+		t.Setenv("AWS_ENDPOINT_URL_S3", endpoint)
+		dest, err := destination.Open(destination.Location{Bucket: "backups"}, "") // sends no request
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := dest.IsInAmazon(); got != want {
+			t.Errorf("endpoint %q: got %t, want %t", endpoint, got, want)
+		}
+	}
+}
+
 func TestAmazonsHostIsDualStackOnlyOnRequest(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "id")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "key")

@@ -93,6 +93,12 @@ func New(l Location, s Store) *Destination {
 // Close closes the idle connections.
 func (d *Destination) Close() { d.store.Close() }
 
+// IsInAmazon reports whether the store is Amazon S3 itself, and not another one with its API.
+func (d *Destination) IsInAmazon() bool {
+	bucket, ok := d.store.(interface{ IsInAmazon() bool })
+	return ok && bucket.IsInAmazon()
+}
+
 // List returns the complete files and the directories in dir. A missing dir is empty.
 func (d *Destination) List(ctx context.Context, dir string) ([]Entry, error) {
 	var entries []Entry

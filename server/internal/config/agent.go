@@ -249,7 +249,7 @@ func (p *parser) duration(key, value string) time.Duration {
 // backup parses the block backup. A zero in chainmail.Backup would select the default.
 func (p *parser) backup(f *Backup) chainmail.Backup {
 	b := chainmail.Backup{To: f.To, Every: p.duration("backup.every", f.Every), Full: p.duration("backup.full", f.Full),
-		Keep: cmp.Or(p.duration("backup.keep", f.Keep), -1)}
+		Keep: cmp.Or(p.duration("backup.keep", f.Keep), -1), Verify: p.duration("backup.verify", f.Verify)}
 	switch {
 	case p.err != nil:
 	case b.Every == 0 || b.Full == 0:

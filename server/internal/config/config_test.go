@@ -262,6 +262,10 @@ func TestBackupSettings(t *testing.T) {
 	if a, err := f.Agent(); err != nil || a.Node.Backup.Keep >= 0 {
 		t.Errorf("got %+v, %v; want backups to be kept forever", a.Node.Backup, err)
 	}
+	f.Backup.Verify = "2d"
+	if a, err := f.Agent(); err != nil || a.Node.Backup.Verify != 48*time.Hour {
+		t.Errorf("got %+v, %v; want backups to be verified every 2 days", a.Node.Backup, err)
+	}
 	f.Backup.To = "s3://key:hunter2@bucket"
 	_, err := f.Agent()
 	f.HideSecrets()

@@ -87,10 +87,11 @@ type Store struct {
 
 // Backup configures scheduled backups.
 type Backup struct {
-	To    string `hcl:"to,optional"`
-	Every string `hcl:"every,optional"`
-	Full  string `hcl:"full,optional"`
-	Keep  string `hcl:"keep,optional"`
+	To     string `hcl:"to,optional"`
+	Every  string `hcl:"every,optional"`
+	Full   string `hcl:"full,optional"`
+	Keep   string `hcl:"keep,optional"`
+	Verify string `hcl:"verify,optional"`
 }
 
 // TLS configures the member's certificate, the CA, and how the certificates of peers are checked.
@@ -154,7 +155,7 @@ func Default() *File {
 		Membership: &Membership{DownAfter: "1s", RemoveDownAfter: "5m", MaxVoters: 5, LeaveOnTerminate: "auto", LeaveTimeout: "0"},
 		Transfer:   &Transfer{RateLimit: "0", CPUPercent: view.DefaultCPUPercent},
 		Store:      &Store{Backend: "pebble"},
-		Backup:     &Backup{Every: "15m", Full: "24h", Keep: "30d"},
+		Backup:     &Backup{Every: "15m", Full: "24h", Keep: "30d", Verify: "0"},
 		TLS:        &TLS{VerifyRole: true},
 		ACL:        &ACL{Hosts: []string{}, Origins: []string{}},
 		Telemetry:  &Telemetry{Prometheus: true},
