@@ -11,9 +11,7 @@ import (
 	"log"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -30,8 +28,6 @@ var companions = []string{"CHANGELOG.md", "LICENSE", "config.hcl.example",
 // commit is off, because it depends on which tags a clone has.
 var buildEnv = []string{"CGO_ENABLED=0", "GOAMD64=v1", "GOARM64=v8.0", "GOFIPS140=off", "GOWORK=off",
 	"GOFLAGS=-trimpath -gcflags=all=-dwarf=false -buildvcs=false"}
-
-var licenseName = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice)`)
 
 func main() {
 	log.SetFlags(0)
@@ -94,7 +90,7 @@ func (r *release) packBinary(platform string) error {
 	if _, err := output(env, "go", "build", "-ldflags", r.ldflags, "-o", binary, "./cmd/cluster"); err != nil {
 		return err
 	}
-	files, err := licenses(env)
+	files, err := licenses(env, "./cmd/cluster")
 	if err != nil {
 		return err
 	}
@@ -128,34 +124,6 @@ func (r *release) write(name, top string, files map[string]string) error {
 	}
 	fmt.Fprintf(&r.sums, "%x  %s\n", sha256.Sum256(data), name)
 	return os.WriteFile(filepath.Join(outputDir, name), data, 0o644)
-}
-
-// licenses returns the licenses of others' code in the binary, which ask to be distributed with it.
-// The keys are their paths in the archive.
-func licenses(env []string) (map[string]string, error) {
-	out, err := output(env, "go", "list", "-deps", "-f",
-		`{{if .Standard}}go {{.Root}}{{else if not .Module.Main}}{{.Module.Path}} {{.Module.Dir}}{{end}}`, "./cmd/cluster")
-	if err != nil {
-		return nil, err
-	}
-	dirs := map[string]string{}
-	for line := range strings.Lines(out) {
-		module, dir, _ := strings.Cut(strings.TrimSpace(line), " ")
-		dirs[module] = dir
-	}
-	files := map[string]string{"licenses/console/LICENSES.txt": "internal/api/ui/lib/LICENSES.txt"}
-	for module, dir := range dirs {
-		entries, err := os.ReadDir(dir)
-		if err != nil {
-			return nil, err
-		}
-		for _, e := range entries {
-			if licenseName.MatchString(e.Name()) && !e.IsDir() {
-				files[path.Join("licenses", module, e.Name())] = filepath.Join(dir, e.Name())
-			}
-		}
-	}
-	return files, nil
 }
 
 // output runs a program with further environment variables, and returns what it prints.
