@@ -14,7 +14,21 @@
 //	rights.go, permissions.go, hosts.go       who may ask
 //	problem.go                                errors and their codes
 //	client.go, client_*.go                    the client
-//	the others                                the handlers of one group of routes
+//	idempotency.go                            the header Idempotency-Key
+//	eventwriter.go, topicencoder.go           server-sent events
+//	openapi.go, ui.go                         the OpenAPI document; the console, which is in ui
+//	application.go                            what package httpapi needs for an application's routes
+//
+// Each other file contains the handlers of one group of routes, and the client's methods for them:
+//
+//	cluster.go, recovery.go                   members and changes; declared losses and recovery
+//	overview.go, events.go, allowed.go        the console's overview; the event log; a caller's rights
+//	actors.go, builtin.go, batches.go         calls; the built-in types; batches
+//	catalog.go, types.go, states.go           the types of a cluster; their methods; stored states
+//	watch.go, logs.go, logstream.go           watches; reading and following a log
+//	indexes.go, messages.go                   index queries; durable messages
+//	topics.go, workflows.go                   topics; workflow runs
+//	snapshot.go, transfer.go, erase.go        snapshots and restores; import and export; erasure
 //
 // A request that fails with a Problem had no effect, unless unknown_outcome is set. The client
 // tries its endpoints in turn until one responds. It retries a call only if the call was certainly
