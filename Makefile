@@ -6,6 +6,7 @@ SEEDS ?= 500
 START ?= 1
 DURATION ?= 2h
 WHOLE_FOR ?= 5m
+SIM_FOR ?= 0
 FUZZTIME ?= 30s
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
 VERSION := $(shell sed -n 's/^const Version = "\(.*\)"$$/\1/p' server/version.go)
@@ -39,9 +40,10 @@ SLOWEST := ./integration/inprocess ./integration/internal/whole ./integration/in
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/protocol ./internal/actors/dedup ./internal/actors/due \
 	./internal/actors/kinds ./internal/actors/codec ./engine/wire ./internal/detector
 # These packages start the goroutines of members. The tests that start whole members, a coordinator or
-# a store are left to race-all. With the race detector, virtual time is ten times slower, and Pebble
+# a store are left to later tiers. With the race detector, virtual time is ten times slower, and Pebble
 # and pgx would be compiled again.
 CONCURRENT := ./engine ./transport ./internal/actors/calls ./internal/syncx ./internal/watchdog
+MEMBERS := ./integration/inprocess ./actor ./client ./workflow ./topic
 
 .DEFAULT_GOAL := help
 
@@ -63,7 +65,7 @@ dist: ## the files of a release in dist/: an archive for each of PLATFORMS, the 
 # The tiers.
 
 # The compiler, tests and linters keep little and allocate much. Fewer collections save a sixth of their time.
-build check test ci integration: export GOGC = 300
+build check test ci nightly soak integration: export GOGC = 300
 # check and test reuse the results of unchanged packages.
 check test: RUN_FLAGS =
 
@@ -77,23 +79,25 @@ test: ## before each commit: all packages, and one cluster of real processes
 	cd bench && $(GOTEST) $(TIER) ./...
 	cd server/tracing && $(GOTEST) $(TIER) ./...
 
-# The gate has fewer cores than packages at once. With one processor each, members in virtual time need a
-# third less time, because their goroutines wake no threads. race and nightly use all processors.
-ci: TIMED = RUN_FLAGS="-count=1 -exec \"'$(CURDIR)/.ci/timed'\""
 ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the race detector
-	$(MAKE) lint
-	@mkdir -p bin && rm -f bin/cpu.log
-	$(MAKE) test TIER= PROCESSORS='-cpu 1' $(TIMED)
-	$(MAKE) race $(TIMED)
-	@printf 'user\tsystem\telapsed\tseconds of the slowest packages\n' && sort -rn bin/cpu.log | sed -n 1,20p
+	@MAKE="$(MAKE)" .ci/steps gate $(STEPS)
 
 integration: ## clusters of real processes that change and fail under load; names each scenario
 	@.ci/scenarios $(GOTEST) -tags integration ./integration
 
-nightly: ## everything else: other programs, random seeds, fuzzing, mutants; STEPS and SEED repeat a part
-	@CHAINMAIL_SEED=$(or $(SEED),$(RANDOM_START)) MAKE="$(MAKE)" .ci/nightly $(STEPS)
+nightly: ## an hour: tests at full size, other programs, random seeds; STEPS and SEED repeat a part
+soak: ## weekly, for many hours: planted bugs, mutants, the model, and all tests at their largest
+nightly soak:
+	@CHAINMAIL_SEED=$(or $(SEED),$(RANDOM_START)) DURATION=$(DURATION) MAKE="$(MAKE)" .ci/steps $@ $(STEPS)
 
 # Parts of the tiers.
+
+# The gate has fewer cores than packages at once. With one processor each, members in virtual time need a
+# third less time, because their goroutines wake no threads. The other tiers use all processors.
+test-gate:
+	@mkdir -p bin && rm -f bin/cpu.log
+	$(MAKE) test TIER= PROCESSORS='-cpu 1' RUN_FLAGS="-count=1 -exec \"'$(CURDIR)/.ci/timed'\""
+	@printf 'user\tsystem\telapsed\tseconds of the slowest packages\n' && sort -rn bin/cpu.log | sed -n 1,20p
 
 format:
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "run gofmt -w" $$unformatted; exit 1; }
@@ -113,28 +117,33 @@ vet-macos: ## vet for darwin/arm64, which compiles everything again
 vulnerabilities: ## govulncheck, where its database can be reached
 	GO="$(GO)" .ci/vulnerabilities $(GOVULNCHECK)
 
-race race-all: export GORACE = suppressions=$(CURDIR)/.ci/races
+race race-members race-all: export GORACE = suppressions=$(CURDIR)/.ci/races
 # The race detector needs cgo, and compiles everything again in any case.
-race race-all: export CGO_ENABLED = 1
-race race-all: export GOFLAGS := -tags=pebblegozstd $(GOFLAGS)
+race race-members race-all: export CGO_ENABLED = 1
+race race-members race-all: export GOFLAGS := -tags=pebblegozstd $(GOFLAGS)
 race: ## the short tests of the concurrent packages, with the race detector
 	$(GOTEST) -race -short $(CONCURRENT)
+
+race-members: ## the short tests of packages that start whole members, with the race detector
+	$(GOTEST) -race -short $(MEMBERS)
 
 race-all: TIER =
 race-all: ## the gate's tests with the race detector, without real processes and the pure packages
 	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /tickets -e /chat)) ./integration/inprocess
 	$(GOTEST) -race -run 'TestSim$$' ./integration/internal/simtest -seeds 30
 
-packages integration-all: TIER = -tags nightly
-packages: PACKAGES_AT_ONCE = 2
+packages integration-all realtime: TIER = -tags nightly
 integration-all: TIMEOUT = 85m
 packages: ## all tests without real processes at full size, with PostgreSQL, Python and a browser
-	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/core) $(SLOWEST) ./integration/internal/stored
-	$(GOTEST) $(TIER) ./engine/core # alone, because it measures processor time
+	$(GOTEST) $(TIER) $(SLOWEST) ./integration/internal/stored $$($(GO) list ./... | grep -v /integration)
 	cd bench && $(GOTEST) $(TIER) ./...
 
 integration-all: ## all tests of the production binary; some are skipped without root or without .ci/install nightly
 	$(GOTEST) $(TIER) -skip '^TestInstallation$$' ./integration
+
+realtime: TESTS_AT_ONCE = 1
+realtime: ## the tests that assert elapsed real time, one at a time; needs an idle machine
+	.ci/realtime $(GOTEST) $(TIER)
 
 installation: ## README's ways to install: from an archive, from a git URL, and as a dependency
 	$(GOTEST) -tags nightly -v -run '^TestInstallation$$' ./integration
@@ -148,7 +157,10 @@ simtest: # as a program its last line is that of the simulator
 	$(GO) test -c -o $(SIMTEST) ./integration/internal/simtest
 
 sim: simtest ## the simulator: make sim SEEDS=500 START=1
-	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds $(SEEDS) -start $(START)
+	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds $(SEEDS) -start $(START) -for $(SIM_FOR)
+
+sim-upgrades: ## the simulator with the cores of each release beside today's
+	$(GO) test -tags soak -count=1 -timeout 0 ./integration/internal/simtest -upgrades 500
 
 WHOLETEST := $(CURDIR)/bin/wholetest
 
@@ -156,7 +168,7 @@ wholetest:
 	$(GO) test -c -o $(WHOLETEST) ./integration/internal/whole
 
 whole: wholetest ## whole members, work and faults drawn from seeds: make whole SEEDS=500 START=1 WHOLE_FOR=5m
-	cd integration/internal/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds $(SEEDS) -start $(START) -for $(WHOLE_FOR)
+	cd integration/internal/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds $(SEEDS) -start $(START) -for $(WHOLE_FOR) $(WHOLE)
 
 mutants: ## forces each condition of the protocol, and runs seeds and tests against it: make mutants MUTANTS='-only admit'
 	$(GO) run ./integration/internal/mutants $(MUTANTS)
@@ -170,6 +182,9 @@ planted-known: simtest ## the same, with the seeds of integration/planted.md fir
 model: ## the rules for one key, searched by spin: what must hold, and the variants that must fail
 	CI=true $(GO) test -tags nightly ./integration/model -count=1 -timeout 60m -v -run 'TestModel$$' $(MODEL)
 
+model-all: model ## the same, and then the largest searches
+	CI=true $(GO) test -tags soak ./integration/model -count=1 -timeout 0 -v -run 'TestModel$$' -soak
+
 # Go's fuzzer sometimes reports the end of -fuzztime as a failure, with a bare "context deadline exceeded".
 # What a target reports always begins with a file and a line.
 fuzz: ## every fuzz target for FUZZTIME
@@ -181,19 +196,6 @@ fuzz: ## every fuzz target for FUZZTIME
 	done; exit $$failed
 
 # Beyond the tiers.
-
-soak: export CHAINMAIL_SEED = $(RANDOM_START)
-soak: simtest wholetest ## hours: whole members and the simulator for DURATION each, then the rest at its largest
-	cd integration/internal/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION)
-	cd integration/internal/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 3 -start $(RANDOM_START) -rest 48h
-	$(MAKE) planted-known
-	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION)
-	$(MAKE) model
-	$(GO) test -tags soak -count=1 -timeout 0 ./integration/model -v -run 'TestModel$$' -soak
-	$(GO) test -tags soak -count=1 -timeout 0 ./integration/internal/simtest -upgrades 500
-	$(MAKE) packages TIER='-tags soak' TIMEOUT=0
-	$(MAKE) race-all TIER='-tags soak' TIMEOUT=0
-	$(MAKE) integration-all TIER='-tags soak -count=3' TIMEOUT=0
 
 bench: ## numbers, each beside something measured in the same run
 	$(GO) test -tags nightly -run '^$$' -bench . -benchtime 1s ./ring ./engine/... ./internal/actors/... ./transport ./integration/inprocess
@@ -209,5 +211,6 @@ module: TAG = v$(VERSION)
 module: ## make module MODULE=git.example.com/you/chainmail: changes the import path, so that others can go get what you push
 	@$(GO) run ./internal/tools/rename -path '$(MODULE)' -tag '$(TAG)'
 
-.PHONY: help build demo dist check test ci nightly format vet lint vulnerabilities race race-all packages integration integration-all \
+.PHONY: help build demo dist check test test-gate ci nightly format vet lint vulnerabilities race race-members race-all \
+	packages integration integration-all realtime sim-upgrades model-all \
 	installation vet-macos hundred simtest sim wholetest whole mutants planted planted-known model fuzz soak bench cover reference module

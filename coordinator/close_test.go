@@ -17,6 +17,10 @@ const closeLimit = 5 * time.Second
 // TestCloseAtAnyTime closes members at random times while calls run on all of them. Close must
 // return within its limit, and every call must get an answer.
 func TestCloseAtAnyTime(t *testing.T) {
+	answerLimit := patience
+	if testenv.CheckRealTime {
+		answerLimit = closeLimit
+	}
 	r := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	for range 16 {
 		wait := time.Duration(r.Int64N(int64(6 * testHeartbeat)))
@@ -71,7 +75,7 @@ func TestCloseAtAnyTime(t *testing.T) {
 			go func() { calls.Wait(); close(answered) }()
 			select {
 			case <-answered:
-			case <-time.After(testenv.ByTier(patience, patience, closeLimit)):
+			case <-time.After(answerLimit):
 				t.Fatal("calls are left without an answer")
 			}
 		})

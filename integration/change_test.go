@@ -367,7 +367,7 @@ func checkPause(t *testing.T, what string, p, before load.Pauses, check bool) {
 	t.Helper()
 	maximum := maxRestartPause + 2*before.Max + stallsPerRequest*max(p.Machine, before.Machine)
 	t.Logf("%s: pauses in ms %+v, before %+v, at most %.0f", what, p, before, maximum)
-	if testenv.CheckRealTime && check && p.Max > maximum {
+	if check && p.Max > maximum {
 		t.Errorf("%s: a key paused for %.0f ms, at most %.0f are allowed: %d, and what this machine takes for itself",
 			what, p.Max, maximum, maxRestartPause)
 	}
@@ -377,7 +377,7 @@ func checkPause(t *testing.T, what string, p, before load.Pauses, check bool) {
 // then all at the same time. The ring stays the same. Data is lost only if it is in memory alone
 // and all members stop.
 func TestRestartWithDefaults(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessRealTime(t)
 	for _, store := range []string{"memory", "pebble"} {
 		t.Run(store, func(t *testing.T) {
 			c := startCluster(t, 3, process.Settings{Store: store})

@@ -276,7 +276,7 @@ func (r *release) connect() {
 func (r *release) startLoad() (verify func()) {
 	all, _, err := rows.Read(bytes.NewReader(navaids.CSV), "navaids.csv", "id")
 	r.must(err)
-	_, err = transfer.PutValues(waitContext(r.t), r.members, all, callTimeout(), func(int) {})
+	_, err = transfer.PutValues(waitContext(r.t), r.members, all, callTimeout, func(int) {})
 	r.must(err)
 	l := load.Start(r.t.Context(), load.Config{Endpoints: []string{firstPodURL}, Transport: r.transport, Token: r.token,
 		Counters: 200, Rows: all, Writers: 4, Readers: 4, Interval: 20 * time.Millisecond})

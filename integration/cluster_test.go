@@ -84,9 +84,8 @@ func TestMain(m *testing.M) {
 
 const waitTimeout = 2 * time.Minute
 
-// callTimeout returns the timeout of a call that must succeed. It is short only in the tiers that may
-// assert real time.
-func callTimeout() time.Duration { return testenv.ByTier(time.Minute, time.Minute, 5*time.Second) }
+// callTimeout is the timeout of a call that must succeed, also on a busy machine.
+const callTimeout = time.Minute
 
 // cluster is the cluster of one test: member processes, a client, and a load whose answers are
 // checked.
@@ -378,7 +377,7 @@ func (c *cluster) importRows(k int) {
 }
 
 // startLoad starts the load and waits until it runs.
-func (c *cluster) startLoad() { c.t.Helper(); c.startLoadWithTimeout(callTimeout()) }
+func (c *cluster) startLoad() { c.t.Helper(); c.startLoadWithTimeout(callTimeout) }
 
 func (c *cluster) startLoadWithTimeout(timeout time.Duration) {
 	c.t.Helper()

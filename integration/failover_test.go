@@ -64,7 +64,7 @@ func probe(t *testing.T, m *process.Member, keys int) time.Duration {
 // measures when all keys answer again. Other processes may make all times longer. But a suspended
 // leader may not cost more than another suspended member.
 func TestFailoverTimes(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessRealTime(t)
 	const keys = 32
 	c := startCluster(t, 3, defaults(chainmail.StorePebble))
 	var follower time.Duration // the longest time until all keys answered after a follower was suspended
@@ -138,7 +138,7 @@ func TestFailoverTimes(t *testing.T) {
 // TestOverload runs three busy processes for each processor of the machine. The failure detector
 // must not suspect any member because of that.
 func TestOverload(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessRealTime(t)
 	d := *overload
 	if d == 0 {
 		if d = 20 * time.Second; testenv.Soak {

@@ -221,7 +221,7 @@ func TestWithoutVoters(t *testing.T) {
 	defer voter.Signal(syscall.SIGCONT)
 	c.client.SetEndpoints(c.endpointsBut(voter))
 	for i, key := range reachable {
-		ctx, done := context.WithTimeout(context.Background(), callTimeout())
+		ctx, done := context.WithTimeout(context.Background(), callTimeout)
 		if _, err := c.client.Put(ctx, key, []byte(fmt.Sprint(i))); err != nil {
 			t.Fatalf("put %s without a voter: %v", key, err)
 		}
@@ -343,7 +343,7 @@ func (c *cluster) checkReadFails(joiner *process.Member, key string) (text strin
 		c.t.Errorf("get %s with one of three replicas gives %v", key, err)
 		return ""
 	}
-	if d := time.Since(began); testenv.CheckRealTime && d < time.Second {
+	if d := time.Since(began); d < time.Second {
 		c.t.Errorf("get %s did not wait: %s", key, d)
 	}
 	c.t.Logf("%v", err)

@@ -83,7 +83,7 @@ func TestTransfersConserveMoney(t *testing.T) {
 		via := c.clientOf(c.members[i%3].HTTP, c.members[(i+1)%3].HTTP)
 		wg.Go(func() {
 			for load.Err() == nil {
-				ctx, done := context.WithTimeout(context.Background(), callTimeout())
+				ctx, done := context.WithTimeout(context.Background(), callTimeout)
 				p := types.Payment{To: fmt.Sprint(rand.IntN(accounts)), Amount: 1 + rand.IntN(1000)}
 				if via.Ask(ctx, "account", fmt.Sprint(rand.IntN(accounts)), "pay", false, p, nil) == nil {
 					accepted.Add(1)

@@ -96,7 +96,7 @@ func (c *actorCluster) mailWith(senders ...sender) *mailers {
 }
 
 func (m *mailer) post(key string, seq int) {
-	ctx, done := context.WithTimeout(context.Background(), callTimeout())
+	ctx, done := context.WithTimeout(context.Background(), callTimeout)
 	defer done()
 	err := m.send(ctx, key, types.Mail{From: m.name, Seq: seq})
 	switch {

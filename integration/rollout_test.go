@@ -90,10 +90,10 @@ func startSignUps(t *testing.T, client *api.Client, users int) (verify func()) {
 // round signs up a new user, tries to take the address of an old one, and looks both up.
 func (s *signUps) round(ctx context.Context, old int64) error {
 	n := s.created.Add(1)
-	if err := s.signUp(ctx, callTimeout(), n, n); err != nil {
+	if err := s.signUp(ctx, callTimeout, n, n); err != nil {
 		return fmt.Errorf("sign up user %d: %w", n, err)
 	}
-	if err := s.signUp(ctx, callTimeout(), n, old); !errors.Is(err, rpc.ErrDuplicate) {
+	if err := s.signUp(ctx, callTimeout, n, old); !errors.Is(err, rpc.ErrDuplicate) {
 		return fmt.Errorf("user %d takes the address of user %d: got %w, want ErrDuplicate", n, old, err)
 	}
 	s.calls.Add(4)
@@ -107,7 +107,7 @@ func (s *signUps) signUp(ctx context.Context, timeout time.Duration, user, mail 
 }
 
 func (s *signUps) lookUp(ctx context.Context, user int64) error {
-	ctx, done := context.WithTimeout(ctx, callTimeout())
+	ctx, done := context.WithTimeout(ctx, callTimeout)
 	defer done()
 	page, err := api.Find.At("user", "mail").Query(url.Values{"value": {fmt.Sprint(user)}}).Call(ctx, s.client, nil)
 	if err != nil || len(page.Hits) != 1 || page.Hits[0].Name.String() != fmt.Sprint(user) {

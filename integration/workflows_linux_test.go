@@ -49,7 +49,7 @@ func TestWorkflowsEndUnderFaults(t *testing.T) {
 	for i := range callers {
 		via := c.clientOf(c.members[i%3].HTTP, c.members[(i+1)%3].HTTP)
 		ask := func(id int64, method string, in, out any) error {
-			ctx, done := context.WithTimeout(load, callTimeout())
+			ctx, done := context.WithTimeout(load, callTimeout)
 			defer done()
 			return via.Ask(ctx, "order", fmt.Sprint(id), method, in == nil, in, out)
 		}
@@ -107,7 +107,7 @@ func TestWorkflowsEndUnderFaults(t *testing.T) {
 
 // The runs of a killed member continue within a second of the failover.
 func TestWorkflowsContinueAfterFailover(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessRealTime(t)
 	const runs = 900
 	binary, err := ownBinary()
 	if err != nil {
@@ -135,7 +135,7 @@ func TestWorkflowsContinueAfterFailover(t *testing.T) {
 	}
 	took := time.UnixMilli(last).Sub(killed)
 	t.Logf("the %d runs of the member continued within %s of its death", len(externalSteps(t, victim)), took)
-	if testenv.CheckRealTime && took > 1300*time.Millisecond { // a failover may take 300 ms
+	if took > 1300*time.Millisecond { // a failover may take 300 ms
 		t.Error("that is too late")
 	}
 }

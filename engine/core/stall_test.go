@@ -31,6 +31,7 @@ var (
 // meanwhile. After a change to code that walks over copies, run it with -copies 5000000. That takes
 // some minutes and 8 GiB.
 func TestNothingStalls(t *testing.T) {
+	testenv.SkipUnlessRealTime(t)
 	repeat(t, 5, func(x *timings) { scenario(t, x, *stallCopies, Sizes{}) })
 }
 
@@ -38,6 +39,7 @@ func TestNothingStalls(t *testing.T) {
 // quickly. Here each walk may do very little in one step. So a step that does more than its part
 // takes longer than all others, and longer than the reference.
 func TestNothingWalks(t *testing.T) {
+	testenv.SkipUnlessRealTime(t)
 	few := Sizes{Walk: 16, PullEntries: 16, PullScan: 64, FetchKeys: 16, OfferEntries: 16}
 	repeat(t, 1, func(x *timings) { scenario(t, x, 60_000, few) })
 }
@@ -61,9 +63,6 @@ func reference() time.Duration {
 // times the reference. Other processes, the kernel and neighbours of the machine delay different
 // steps in each run. So the shortest time of a step is the step's own.
 func repeat(t *testing.T, factor int, run func(*timings)) {
-	if !testenv.CheckRealTime {
-		t.Skip("measures processor time; needs -tags nightly and no race detector")
-	}
 	// The time of a garbage collection must not count for a step.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	runtime.LockOSThread()

@@ -112,12 +112,9 @@ func TestWorkGoesOnElsewhere(t *testing.T) {
 // members restart these functions at a limited rate. Meanwhile calls to other keys are answered
 // about as fast as before.
 func TestManyKeysAreReactivated(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessRealTime(t)
 	keys := 20_000
-	switch {
-	case testenv.Race:
-		keys = 5_000
-	case testenv.Soak:
+	if testenv.Soak {
 		keys = 100_000
 	}
 	w := newWorkers()
@@ -181,9 +178,6 @@ func TestManyKeysAreReactivated(t *testing.T) {
 	t.Logf("%d keys run again %s after the owner was killed, %.0f a second; "+
 		"foreground asks p50 %s and p99 %s before, p50 %s and p99 %s during it (%d asks)",
 		keys, took.Round(time.Millisecond), float64(keys)/took.Seconds(), calm[len(calm)/2], a, busy[len(busy)/2], b, len(busy))
-	if !testenv.CheckRealTime {
-		return
-	}
 	if b > max(20*a, 150*time.Millisecond, 5*p99(late)) {
 		t.Errorf("foreground asks starve: p99 is %s, was %s", b, a)
 	}

@@ -6,11 +6,10 @@
 //	gate         .ci/run           none               SkipIfShort
 //	integration  make integration  -tags integration  SkipUnlessIntegration
 //	nightly      make nightly      -tags nightly      SkipUnlessNightly
-//	soak         make soak         -tags soak         nothing; tests read Soak to choose their size
+//	soak         make soak         -tags soak         SkipUnlessSoak; others read Soak to choose their size
 //
-// The result of the first three tiers must not depend on luck or on the speed of the
-// machine. So their seeds are fixed (see [Seed]), they do not assert elapsed real time (see
-// [CheckRealTime]), and they need no program besides Go (see [Program]). As an exception, the gate
-// opens stored data in PostgreSQL. The Makefile passes the same seed to property tests, as
-// RAPID_SEED.
+// No result may depend on the speed of the machine, except in make realtime (see [CheckRealTime]).
+// The result of the first three tiers must not depend on luck either. So their seeds are fixed (see
+// [Seed]), and they need no program besides Go (see [Program]). As an exception, the gate opens
+// stored data in PostgreSQL. The Makefile passes the same seed to property tests, as RAPID_SEED.
 package testenv

@@ -8,9 +8,18 @@ import (
 	"testing"
 )
 
-// CheckRealTime reports whether a test may assert how much real time has elapsed. Assertions on
-// virtual time do not need it. Neither do generous timeouts that only end a hanging test.
-const CheckRealTime = Nightly && !Race
+// CheckRealTime reports whether a test may assert how much real time has elapsed. It is set only by
+// make realtime, which runs the tests that name it, one at a time. Assertions on virtual time do not
+// need it. Neither do generous timeouts that only end a hanging test.
+var CheckRealTime = os.Getenv("CHAINMAIL_REAL_TIME") != ""
+
+// SkipUnlessRealTime skips a test that only measures real time, except in make realtime.
+func SkipUnlessRealTime(t testing.TB) {
+	t.Helper()
+	if !CheckRealTime {
+		t.Skip("measures real time; see make realtime")
+	}
+}
 
 // SkipIfShort skips a test under -short, because it is too slow for make test. The merge gate
 // still runs it.
@@ -31,11 +40,20 @@ func SkipUnlessIntegration(t testing.TB) {
 }
 
 // SkipUnlessNightly skips a test except in nightly and soak runs. Use it if the test is too slow
-// for the merge gate, needs root, or measures real time.
+// for the merge gate, or needs root.
 func SkipUnlessNightly(t testing.TB) {
 	t.Helper()
 	if !Nightly {
 		t.Skip("needs -tags nightly")
+	}
+}
+
+// SkipUnlessSoak skips a test except in soak runs. Use it if the test does not fit the budget of
+// its nightly step.
+func SkipUnlessSoak(t testing.TB) {
+	t.Helper()
+	if !Soak {
+		t.Skip("needs -tags soak")
 	}
 }
 
