@@ -9,17 +9,26 @@ permissions:
   contents: read
 
 jobs:
-  gate:
+  gate: # the steps of .ci/run, side by side
+    strategy:
+      fail-fast: false
+      matrix:
+        step: [lint, test, race]
     runs-on: ubuntu-latest
-    timeout-minutes: 30 # the first run has no build cache
+    timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the history tells new code from old
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
-      - uses: actions/setup-node@v4 # for the linter of JavaScript
+          cache: false # it would never save what a later commit has compiled
+      - uses: actions/setup-node@v7 # for the linter of JavaScript
+        if: matrix.step == 'lint'
         with:
           node-version: 26
-      - run: .ci/run
+      - uses: ./.github/actions/caches
+        with:
+          job: gate-${{ matrix.step }}
+      - run: make ci STEPS=${{ matrix.step }}
