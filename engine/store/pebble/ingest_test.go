@@ -167,8 +167,10 @@ func TestIngestionStopsWritesForFewSyncs(t *testing.T) {
 				check(t, err)
 				check(t, finish())
 			}
-			if longest == 0 || longest > 8*time.Millisecond {
-				t.Errorf("with %d memtables, a write has waited %s for the lock, want at most 8 syncs", memTables, longest)
+			// An ingestion takes 8 syncs. It also reads Pebble's metrics twice, and each read may wait for
+			// a compaction that is syncing the MANIFEST.
+			if longest == 0 || longest > 10*time.Millisecond {
+				t.Errorf("with %d memtables, a write has waited %s for the lock, want at most 10 syncs", memTables, longest)
 			}
 			check(t, <-done, want.Diff(s))
 		})
