@@ -173,11 +173,11 @@ whole: wholetest ## whole members, work and faults drawn from seeds: make whole 
 mutants: ## forces each condition of the protocol, and runs seeds and tests against it: make mutants MUTANTS='-only admit'
 	$(GO) run ./integration/internal/mutants $(MUTANTS)
 
-planted: simtest ## the simulator against every planted bug, up to 2,000 seeds each; writes integration/planted.md
-	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -tabulate
+planted: ## the planted bugs, each with a search from seed 1; writes integration/planted.md
+	$(GO) run ./integration/internal/mutants -planted -all $(MUTANTS)
 
-planted-known: simtest ## the same, with the seeds of integration/planted.md first
-	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -known
+planted-known: ## the same, with the seeds of integration/planted.md first
+	$(GO) run ./integration/internal/mutants -planted $(MUTANTS)
 
 model: ## the rules for one key, searched by spin: what must hold, and the variants that must fail
 	CI=true $(GO) test -tags nightly ./integration/model -count=1 -timeout 60m -v -run 'TestModel$$' $(MODEL)
