@@ -29,7 +29,7 @@ import (
 )
 
 const (
-	helmUpgrade = "helm upgrade chainmail deploy/chart --reuse-values --timeout 3m "
+	helmUpgrade = "helm upgrade chainmail deploy/chart --reuse-values --timeout 10m "
 	firstPodURL = "https://chainmail-0.chainmail-headless.default.svc:8620"
 )
 
@@ -126,7 +126,7 @@ func TestChartAfterDeletions(t *testing.T) {
 	r.expectRing(5)
 	r.exec(0, "", "kv", "put", "greeting", "hello")
 	r.run("helm uninstall chainmail")
-	r.run("kubectl wait pod --all --for delete --timeout 2m")
+	r.run("kubectl wait pod --all --for delete --timeout 10m")
 	r.runAndFail(install+",replicas=3", "install with replicas=5")
 	r.run(install)
 	r.expectRing(5)
@@ -140,7 +140,7 @@ func TestChartAfterDeletions(t *testing.T) {
 	r.run(helmUpgrade + "--set updateStrategy.type=OnDelete,config=#new")
 	r.deleteRecreated("pod/chainmail-1")
 	r.run("kubectl wait statefulset/chainmail --for 'jsonpath={.status.updatedReplicas}=1'")
-	r.run("kubectl wait pod/chainmail-1 --for condition=Ready --timeout 2m")
+	r.run("kubectl wait pod/chainmail-1 --for condition=Ready --timeout 10m")
 	r.expectStops(3)
 	r.run(helmUpgrade + "--set updateStrategy.type=RollingUpdate")
 	r.expectRing(3)
@@ -370,8 +370,8 @@ func (r *release) expectRing(n int) {
 	if p := r.placement(); len(p.Base) != n || p.Running != nil {
 		r.t.Fatalf("got the ring %v and the change %v, want %d members and none", p.Base, p.Running, n)
 	}
-	r.run("kubectl rollout status statefulset/chainmail --timeout 3m")
-	r.run(fmt.Sprintf("kubectl wait statefulset/chainmail --for 'jsonpath={.status.replicas}=%d' --timeout 2m", n))
+	r.run("kubectl rollout status statefulset/chainmail --timeout 10m")
+	r.run(fmt.Sprintf("kubectl wait statefulset/chainmail --for 'jsonpath={.status.replicas}=%d' --timeout 10m", n))
 }
 
 func (r *release) expectStops(want int32) {

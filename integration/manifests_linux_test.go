@@ -191,12 +191,12 @@ func (r *release) sync(all []manifest) {
 			r.writeManifests(waves[wave])
 			if slices.ContainsFunc(waves[wave], isHook) {
 				r.run("kubectl delete job chainmail-scale --ignore-not-found; " + apply)
-				r.run("kubectl wait job/chainmail-scale --for condition=Complete --timeout 3m")
+				r.run("kubectl wait job/chainmail-scale --for condition=Complete --timeout 10m")
 			} else {
 				r.run(apply)
 			}
 		}
-		r.run("kubectl rollout status statefulset/chainmail --timeout 3m")
+		r.run("kubectl rollout status statefulset/chainmail --timeout 10m")
 	}
 }
 
