@@ -332,7 +332,7 @@ func (s *state) retryCompensation() {
 // skip gives up the current compensation, or the wait for a step before it. The operator names it, so
 // that a repeated or late request does not skip the next one.
 func (t *turn) skip(name string) error {
-	if goVersion, ok := strings.CutPrefix(name, "keep:"); ok && unicodeOf[goVersion] != "" {
+	if goVersion, ok := strings.CutPrefix(name, "keep:"); ok && unicodeOf[goVersion] != nil {
 		return t.Run.keepIDs(goVersion)
 	}
 	if t.skipAttempts(name) {

@@ -9,16 +9,15 @@ import (
 	"strings"
 	"unicode"
 
-	"golang.org/x/text/unicode/rangetable"
-
 	"chainmail/engine/protocol"
+	"chainmail/internal/actors/schema"
 )
 
 // A StepID is a hash of names in the form of %q, which escapes the characters that the toolchain does not
 // know. So each run keeps to the characters of one version of Go, and new runs to those of go127 for ever.
 const go126, go127 = "go1.26", "go1.27"
 
-var unicodeOf = map[string]string{go126: "15.0.0", go127: "17.0.0"}
+var unicodeOf = map[string]*unicode.RangeTable{go126: schema.UnicodeOfGo126, go127: schema.UnicodeOfGo127}
 
 // stepID returns the StepID of the named step in the given run. It also returns a fault if the run does not
 // record its version of Go, and that would make a difference.
@@ -37,7 +36,7 @@ func hashQuoted(text, goVersion string) string {
 	var frozen []byte
 	for _, r := range text {
 		form := string(r)
-		if r > unicode.MaxASCII && !unicode.Is(rangetable.Assigned(unicodeOf[goVersion]), r) {
+		if r > unicode.MaxASCII && !unicode.Is(unicodeOf[goVersion], r) {
 			form = strings.Trim(strconv.QuoteRuneToASCII(r), "'")
 		}
 		frozen = append(frozen, form...)

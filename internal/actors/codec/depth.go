@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+
+	"chainmail/internal/actors/schema"
 )
 
 // maxDepth is how deep values may be nested. Encoding a value that contains itself would overflow
@@ -91,12 +93,12 @@ type codecType struct {
 	t reflect.Type
 }
 
-var deepTypes memo[codecType, bool]
+var deepTypes schema.Memo[codecType, bool]
 
 // mayBeDeep reports whether values of t can be nested without bound, because t contains a
 // recursive type or an interface. The result is cached.
 func mayBeDeep(c Codec, t reflect.Type) bool {
-	return deepTypes.get(codecType{c, t}, func() bool { return isDeep(c, t, nil) })
+	return deepTypes.Get(codecType{c, t}, func() bool { return isDeep(c, t, nil) })
 }
 
 func isDeep(c Codec, t reflect.Type, enclosing []reflect.Type) bool {

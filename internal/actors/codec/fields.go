@@ -3,12 +3,13 @@ package codec
 import (
 	"reflect"
 	"slices"
-	"sync"
+
+	"chainmail/internal/actors/schema"
 )
 
 // Promotes reports whether an embedded type has exported fields.
 func Promotes(t reflect.Type) bool {
-	return anyField(deref(t), func(f reflect.StructField) bool {
+	return anyField(schema.Deref(t), func(f reflect.StructField) bool {
 		return f.IsExported() || f.Anonymous && Promotes(f.Type)
 	})
 }
@@ -84,23 +85,4 @@ func anyField(t reflect.Type, match func(reflect.StructField) bool) bool {
 func anyFieldWithin(c Codec, t reflect.Type, match func(reflect.StructField) bool) bool {
 	hasMatch := func(t reflect.Type) bool { return !HasOwnEncoding(c, t) && anyField(t, match) }
 	return slices.ContainsFunc(encodedTypesIn(c, t), hasMatch)
-}
-
-// deref returns the type that t points to, or t if it is not a pointer.
-func deref(t reflect.Type) reflect.Type {
-	if t.Kind() == reflect.Pointer {
-		return t.Elem()
-	}
-	return t
-}
-
-// A memo caches the answers to one question about types.
-type memo[K comparable, V any] struct{ answers sync.Map }
-
-func (m *memo[K, V]) get(key K, compute func() V) V {
-	v, ok := m.answers.Load(key)
-	if !ok {
-		v, _ = m.answers.LoadOrStore(key, compute())
-	}
-	return v.(V)
 }

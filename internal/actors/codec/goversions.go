@@ -25,7 +25,7 @@ func ambiguousType(c Codec, t reflect.Type) string {
 	if t.Kind() != reflect.Struct {
 		return ""
 	}
-	if f, ok := t.FieldByName("Number"); ok && f.Anonymous && deref(f.Type) == jsonNumberType {
+	if f, ok := t.FieldByName("Number"); ok && f.Anonymous && schema.Deref(f.Type) == jsonNumberType {
 		return fmt.Sprintf("json.Number is embedded in %s, so since Go 1.27 it replaces the JSON of the whole struct; "+
 			"declare the field as \"Number json.Number\"", t)
 	}
@@ -34,7 +34,7 @@ func ambiguousType(c Codec, t reflect.Type) string {
 		if c != JSON || f.Tag.FormerName == "" || HasOwnEncoding(c, t) {
 			continue
 		}
-		wasFlattened := f.IsEmbedded && deref(f.Type).Kind() == reflect.Struct
+		wasFlattened := f.IsEmbedded && schema.Deref(f.Type).Kind() == reflect.Struct
 		isRival := func(o schema.Field) bool {
 			return o.Name != f.Name && (strings.EqualFold(o.Name, f.GoName) || o.Tag.FormerName == f.GoName)
 		}
@@ -46,11 +46,11 @@ func ambiguousType(c Codec, t reflect.Type) string {
 	return ""
 }
 
-var outlinesWithFormerNames memo[reflect.Type, *outline] // nil for a type without one
+var outlinesWithFormerNames schema.Memo[reflect.Type, *outline] // nil for a type without one
 
 // withCurrentNames returns the JSON of a t with the fields that have their FormerName renamed.
 func withCurrentNames(t reflect.Type, b []byte) []byte {
-	o := outlinesWithFormerNames.get(t, func() (o *outline) {
+	o := outlinesWithFormerNames.Get(t, func() (o *outline) {
 		if anyFieldWithin(JSON, t, func(f reflect.StructField) bool { return tagOf(JSON, f).FormerName != "" }) {
 			o, _ = outlineOf(JSON, t)
 		}

@@ -47,11 +47,11 @@ func Show(ptr reflect.Value) json.RawMessage {
 	return text
 }
 
-var hiddenFields memo[reflect.Type, bool]
+var hiddenFields schema.Memo[reflect.Type, bool]
 
 // HasHiddenFields reports whether the stored form of a t may contain more than its JSON does.
 func HasHiddenFields(t reflect.Type) bool {
-	return hiddenFields.get(t, func() bool { return slices.ContainsFunc(allTypesIn(t), mayHideField) })
+	return hiddenFields.Get(t, func() bool { return slices.ContainsFunc(allTypesIn(t), mayHideField) })
 }
 
 func mayHideField(t reflect.Type) bool {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
+
+	"chainmail/internal/actors/schema"
 )
 
 var timeType = reflect.TypeFor[time.Time]()
@@ -147,12 +149,12 @@ func (b *layoutBuilder) addFields(l *layout, t reflect.Type, index []int) (hasAl
 		}
 		x := fieldLayout{
 			layout: b.build(f.Type), name: cmp.Or(name, f.Name), goName: f.Name, index: slices.Concat(index, f.Index),
-			isEmbedded:  f.Anonymous && name == "" && deref(f.Type).Kind() == reflect.Struct,
+			isEmbedded:  f.Anonymous && name == "" && schema.Deref(f.Type).Kind() == reflect.Struct,
 			isOmissible: tag.IsOmissible(),
 		}
 		x.mayOmitAny = tag.Has("omitzero") && x.kind != kindTime &&
 			implements(f.Type, reflect.TypeFor[interface{ IsZero() bool }]())
-		if x.isEmbedded && embedsType(deref(f.Type), t, nil) { // its fields would have the names of those of t
+		if x.isEmbedded && embedsType(schema.Deref(f.Type), t, nil) { // its fields would have the names of those of t
 			x.isEmbedded = false
 			x.mayOmitAny = true
 		}
@@ -169,7 +171,7 @@ func (b *layoutBuilder) addFields(l *layout, t reflect.Type, index []int) (hasAl
 // embedsType reports whether t is the struct target, or embeds it at any depth.
 func embedsType(t, target reflect.Type, enclosing []reflect.Type) bool {
 	return t == target || !slices.Contains(enclosing, t) && anyField(t, func(f reflect.StructField) bool {
-		return f.Anonymous && embedsType(deref(f.Type), target, append(enclosing, t))
+		return f.Anonymous && embedsType(schema.Deref(f.Type), target, append(enclosing, t))
 	})
 }
 

@@ -4,14 +4,16 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
+
+	"chainmail/internal/actors/schema"
 )
 
-var lostFields memo[codecType, string]
+var lostFields schema.Memo[codecType, string]
 
 // lostField describes a field, at any depth of t, that c leaves out although no tag asks for that.
 // It returns "" if there is none. c is CBOR or JSON.
 func lostField(c Codec, t reflect.Type) string {
-	return lostFields.get(codecType{c, t}, func() string { return fieldProblem(c, t, whyLost) })
+	return lostFields.Get(codecType{c, t}, func() string { return fieldProblem(c, t, whyLost) })
 }
 
 // A fieldCheck returns what is wrong with the field f of the struct in, or "".
@@ -38,7 +40,7 @@ func fieldProblem(c Codec, t reflect.Type, check fieldCheck) string {
 func whyLost(c Codec, in reflect.Type, f reflect.StructField) string {
 	isDeclared := f.Tag.Get("page") == "-" || c == CBOR && f.Tag.Get("cbor") == "-"
 	isGenerated := implements(in, protoMessageType) && !embeds(in) // protoc adds caches, and nobody can tag them
-	isEmbeddedStruct := f.Anonymous && deref(f.Type).Kind() == reflect.Struct
+	isEmbeddedStruct := f.Anonymous && schema.Deref(f.Type).Kind() == reflect.Struct
 	switch {
 	case isDeclared || isGenerated || !HoldsData(f):
 	case !f.IsExported() && !isEmbeddedStruct:
@@ -56,7 +58,7 @@ func whyLost(c Codec, in reflect.Type, f reflect.StructField) string {
 // HoldsData reports whether a program could expect the value of a field to be stored. That is not
 // so for padding, functions, channels and locks.
 func HoldsData(f reflect.StructField) bool {
-	switch deref(f.Type) {
+	switch schema.Deref(f.Type) {
 	case reflect.TypeFor[sync.Mutex](), reflect.TypeFor[sync.RWMutex]():
 		return false
 	}

@@ -9,10 +9,11 @@ import (
 	"sync"
 	"unicode"
 
-	"golang.org/x/text/unicode/rangetable"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"chainmail/internal/actors/schema"
 )
 
 // Message compares the encoded messages of one type with what this program declares. Another program
@@ -50,11 +51,11 @@ func NewMessage(c Codec, t reflect.Type) *Message {
 	return m
 }
 
-var messages memo[codecType, *Message]
+var messages schema.Memo[codecType, *Message]
 
 // MessageOf is NewMessage with a cache. c must be built in, because a custom codec may not be comparable.
 func MessageOf(c Codec, t reflect.Type) *Message {
-	return messages.get(codecType{c, t}, func() *Message { return NewMessage(c, t) })
+	return messages.Get(codecType{c, t}, func() *Message { return NewMessage(c, t) })
 }
 
 // Mark rewrites a message that the codec has just encoded, so that it shows which fields are set. It
@@ -182,10 +183,7 @@ func (m *Message) SetFields(body []byte) []byte {
 // lowerAsInUnicode17 is unicode.ToLower without the pairs of letters that later versions of Go will know.
 func lowerAsInUnicode17(r rune) rune {
 	lower := unicode.ToLower(r)
-	if r <= unicode.MaxASCII {
-		return lower
-	}
-	if known := rangetable.Assigned("17.0.0"); unicode.Is(known, r) && unicode.Is(known, lower) {
+	if r <= unicode.MaxASCII || unicode.Is(schema.UnicodeOfGo127, r) && unicode.Is(schema.UnicodeOfGo127, lower) {
 		return lower
 	}
 	return r

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"chainmail/internal/actors/schema"
 )
 
 // MaxDecodedBytes limits the Size of a value from outside the program. Neither its bytes nor its number of
@@ -79,13 +81,13 @@ const (
 	maxInlineSlot = 144 // larger entries are allocated one by one
 )
 
-var maxValueBytes memo[reflect.Type, int]
+var maxValueBytes schema.Memo[reflect.Type, int]
 
 // MaxValueBytes bounds what one value of JSON or CBOR adds to the Size of a t. It is 0 unless t has slices, maps,
 // pointers or interfaces. Most texts are so short that this bound makes measuring them needless.
 func MaxValueBytes(t reflect.Type) int {
 	const allocations = 3 // its room in a slice or map, the target of its pointer, and what that embeds
-	return maxValueBytes.get(t, func() int { return allocations * largestAllocation(t) })
+	return maxValueBytes.Get(t, func() int { return allocations * largestAllocation(t) })
 }
 
 func largestAllocation(t reflect.Type) (n int) {

@@ -19,7 +19,7 @@ import (
 // implements reports whether a type, or a pointer to it, implements one of the given interfaces. The methods
 // of json.Number do not count: clusters have registered it as a string, and would refuse another kind.
 func implements(t reflect.Type, some ...reflect.Type) bool {
-	return t.Kind() != reflect.Interface && deref(t) != jsonNumberType && slices.ContainsFunc(some, func(i reflect.Type) bool {
+	return t.Kind() != reflect.Interface && schema.Deref(t) != jsonNumberType && slices.ContainsFunc(some, func(i reflect.Type) bool {
 		return t.Implements(i) || reflect.PointerTo(t).Implements(i)
 	})
 }
@@ -80,7 +80,7 @@ func Base(c Codec) Codec {
 // EncodesNatively reports whether c is Protobuf or Binary and encodes t natively, without falling back to
 // CBOR.
 func EncodesNatively(c Codec, t reflect.Type) bool {
-	t = deref(t)
+	t = schema.Deref(t)
 	if isBinaryCodec(c) {
 		return writesBinary(t) && readsBinary(t)
 	}
@@ -95,7 +95,7 @@ func isBinaryCodec(c Codec) bool {
 
 // embeds reports whether a struct, or a pointer to one, has an embedded field.
 func embeds(t reflect.Type) bool {
-	return anyField(deref(t), func(f reflect.StructField) bool { return f.Anonymous })
+	return anyField(schema.Deref(t), func(f reflect.StructField) bool { return f.Anonymous })
 }
 
 // encodingProblem returns why values of a type cannot be encoded, or would silently lose data. It returns ""
@@ -203,7 +203,7 @@ func isEncoded(c Codec, f reflect.StructField) bool {
 // for a custom codec, whose rules this package does not know.
 func Problem(codec Codec, t reflect.Type) string {
 	c := Base(codec)
-	target := deref(t)
+	target := schema.Deref(t)
 	switch {
 	case c == nil:
 		return ""

@@ -30,13 +30,14 @@ type structKey struct {
 	t       reflect.Type
 }
 
-var structs sync.Map // of structKey to *Struct
+var structs Memo[structKey, *Struct]
 
 // StructOf returns the fields that e writes for the struct t.
 func (e Encoder) StructOf(t reflect.Type) *Struct {
-	if s, ok := structs.Load(structKey{e, t}); ok {
-		return s.(*Struct)
-	}
+	return structs.Get(structKey{e, t}, func() *Struct { return newStruct(e, t) })
+}
+
+func newStruct(e Encoder, t reflect.Type) *Struct {
 	s := new(Struct)
 	s.addFields(e, Field{Type: t}, []reflect.Type{t})
 	all := s.Fields
@@ -50,7 +51,6 @@ func (e Encoder) StructOf(t reflect.Type) *Struct {
 			s.Fields = append(s.Fields, f)
 		}
 	}
-	structs.Store(structKey{e, t}, s)
 	return s
 }
 
@@ -72,7 +72,7 @@ func (s *Struct) addFields(e Encoder, parent Field, enclosing []reflect.Type) {
 		tag := e.TagOf(sf)
 		f := Field{Name: cmp.Or(tag.Name, sf.Name), GoName: sf.Name, Type: sf.Type, Tag: tag,
 			IsEmbedded: sf.Anonymous, depth: len(enclosing), isBehindPointer: parent.isBehindPointer}
-		target := deref(sf.Type)
+		target := Deref(sf.Type)
 		isEmbeddedStruct := sf.Anonymous && target.Kind() == reflect.Struct
 		switch {
 		case tag.IsIgnored || !sf.IsExported() && !isEmbeddedStruct:
@@ -94,9 +94,22 @@ func (f Field) isHiddenBy(o Field) bool {
 	return o.depth < f.depth || o.depth == f.depth && (o.Tag.Name != "" || f.Tag.Name == "")
 }
 
-func deref(t reflect.Type) reflect.Type {
+// Deref returns the type that t points to, or t if it is not a pointer.
+func Deref(t reflect.Type) reflect.Type {
 	if t.Kind() == reflect.Pointer {
 		return t.Elem()
 	}
 	return t
+}
+
+// A Memo caches the answers to one question about types. It is safe for concurrent use.
+type Memo[K comparable, V any] struct{ answers sync.Map }
+
+// Get returns the answer for key. It calls compute if there is none yet.
+func (m *Memo[K, V]) Get(key K, compute func() V) V {
+	v, ok := m.answers.Load(key)
+	if !ok {
+		v, _ = m.answers.LoadOrStore(key, compute())
+	}
+	return v.(V)
 }

@@ -29,7 +29,7 @@ func CheckPresent(text []byte, t reflect.Type) error {
 }
 
 func hasNoFields(t reflect.Type) bool {
-	t = deref(t)
+	t = Deref(t)
 	if t.Kind() != reflect.Struct {
 		return false
 	}

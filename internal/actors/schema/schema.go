@@ -187,7 +187,7 @@ func customSchema(t reflect.Type) *Schema {
 
 // isQuoted reports whether the option string has an effect on f. It has none on objects, lists, and custom encodings.
 func (f Field) isQuoted() bool {
-	t := deref(f.Type)
+	t := Deref(f.Type)
 	isScalar := t.Kind() <= reflect.Float64 || t.Kind() == reflect.String
 	return f.Tag.Has("string") && (isScalar && customSchema(t) == nil || t == reflect.TypeFor[json.Number]())
 }

@@ -10,6 +10,9 @@ import (
 	"golang.org/x/text/unicode/rangetable"
 )
 
+// The characters that two versions of Go know. What is stored depends on these, and not on the toolchain's tables.
+var UnicodeOfGo126, UnicodeOfGo127 = rangetable.Assigned("15.0.0"), rangetable.Assigned("17.0.0")
+
 // An Encoder has rules for the tags of fields. Its value is the key of its tags.
 type Encoder string
 
@@ -46,7 +49,7 @@ func (e Encoder) TagOf(f reflect.StructField) Tag {
 // isInvalidInGo126 reports whether Go 1.26 ignores a name with r. Beyond ASCII, it takes only the letters and digits
 // of Unicode 15. TagProblem refuses the quotes.
 func isInvalidInGo126(r rune) bool {
-	isKnown := unicode.In(r, unicode.Letter, unicode.Digit) && unicode.Is(rangetable.Assigned("15.0.0"), r)
+	isKnown := unicode.In(r, unicode.Letter, unicode.Digit) && unicode.Is(UnicodeOfGo126, r)
 	return !isKnown && (r < ' ' || r > '~')
 }
 
