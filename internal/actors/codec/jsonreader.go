@@ -101,8 +101,8 @@ func withPath(v1, v2 error) error {
 	}
 	if e, ok := errors.AsType[*jsonv2.SemanticError](v2); ok && errors.Is(e.Err, jsonv2.ErrUnknownName) {
 		return fmt.Errorf("%w%s", v1, in(e.JSONPointer.Parent()))
-	} else if ok {
-		return v1
+	} else if ok && fmt.Sprint(e.Err) == v1.Error() { // a method has failed, and version 2 has come as far
+		return fmt.Errorf("%w%s", v1, in(e.JSONPointer))
 	}
 	e, ok := errors.AsType[*jsontext.SyntacticError](v2)
 	switch {

@@ -3,6 +3,7 @@ package codec
 import (
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
@@ -81,6 +82,38 @@ func TestJSONReaderDropsNothing(t *testing.T) {
 		if err := ReadJSON([]byte(text), new(message)); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", text, err, want)
 		}
+	}
+}
+
+func TestJSONErrorNamesTheField(t *testing.T) {
+	type stay struct {
+		From  *time.Time
+		Guest netip.Addr
+	}
+	type message struct {
+		At     time.Time
+		Stays  []stay
+		ByTime map[time.Time]int
+		Photo  []byte
+		Free   any
+	}
+	const noTime = `"noon" is no time such as "2024-12-31T23:59:00Z"`
+	for text, want := range map[string]string{
+		`{"At":"noon"}`:                  noTime + ` in "At"`,
+		`{"Stays":[{},{"From":"noon"}]}`: noTime + ` in "Stays.1.From"`,
+		`{"ByTime":{"noon":1}}`:          noTime + ` in "ByTime.noon"`,
+		`{"At":"2027-02-30T00:00:00Z"}`:  `"2027-02-30T00:00:00Z" is no time such as "2024-12-31T23:59:00Z" in "At"`,
+		`{"At":1}`:                       `a number does not fit "At"`,
+		`{"Stays":[{"Guest":"ada"}]}`:    `ParseAddr("ada"): unable to parse IP in "Stays.0.Guest"`,
+		`{"Photo":"?"}`:                  `a string does not fit "Photo"`,
+		`{"Free":[1e999]}`:               `the number 1e999 is too large; send it as a string in "Free.0"`,
+	} {
+		if err := ReadJSON([]byte(text), new(message)); !strings.HasPrefix(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", text, err, want)
+		}
+	}
+	if err := ReadJSON([]byte(`"noon"`), new(time.Time)); fmt.Sprint(err) != noTime {
+		t.Errorf("got %v, want %s", err, noTime)
 	}
 }
 
