@@ -13,6 +13,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -182,7 +183,7 @@ func (d *Type) fieldTexts(pages map[string][]byte) ([]json.RawMessage, error) {
 		f := d.shownField(d.plan[i], pages)
 		text, err := f.exported()
 		if err != nil {
-			return nil, err
+			return texts, err
 		}
 		texts[i] = budget.take(text)
 	}
@@ -427,27 +428,28 @@ var errEdited = errors.New("it was changed, but raw has its stored form; remove 
 
 // checkUnedited returns an error unless an export of pages has the given texts of p, by their index in d.plan.
 func (d *Type) checkUnedited(texts map[int]json.RawMessage, p *Portable, pages map[string][]byte) error {
-	if len(texts) == 0 {
-		return nil
-	}
-	stored, err := d.fieldTexts(pages)
-	if err != nil {
-		return err
-	}
+	stored := sync.OnceValues(func() ([]json.RawMessage, error) { return d.fieldTexts(pages) })
 	for _, i := range slices.Sorted(maps.Keys(texts)) {
 		f, name := d.shownField(d.plan[i], pages), d.exportedName(i)
-		if isEdited(texts[i], stored[i], p.Checksums[name]) || texts[i] != nil && p.First[name] != f.first() {
+		export := func() (json.RawMessage, error) {
+			all, err := stored()
+			return all[i], err
+		}
+		if isEdited(texts[i], p.Checksums[name], export) || texts[i] != nil && p.First[name] != f.first() {
 			return fmt.Errorf("field %s: %w", name, errEdited)
 		}
 	}
 	return nil
 }
 
-// isEdited reports whether text is not what an export has written. checksum is 0 if the file has none. stored is
-// what this program would write.
-func isEdited(text, stored json.RawMessage, checksum uint32) bool {
-	isOnlyRaw := text == nil && checksum == 0 // the exporting program may have lacked the field
-	return !isOnlyRaw && checksumOf(text) != cmp.Or(checksum, checksumOf(ifReadable(stored)))
+// isEdited reports whether text is not what an export has written. checksum is 0 if the file has none. Only then
+// does it call export, which returns what this program would write.
+func isEdited(text json.RawMessage, checksum uint32, export func() (json.RawMessage, error)) bool {
+	if checksum == 0 && text != nil { // without a text, the exporting program may have lacked the field
+		stored, err := export()
+		return err != nil || checksumOf(text) != checksumOf(ifReadable(stored))
+	}
+	return checksum != 0 && checksumOf(text) != checksum
 }
 
 // checksumOf returns a checksum that ignores spaces, escapes and the order of members. No text is null.

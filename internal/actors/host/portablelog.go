@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"reflect"
 	"slices"
 	"time"
 
@@ -146,11 +147,11 @@ func (l *Log) BatchOf(key string, p *PortableEntry, now due.Wall) (logs.Batch, e
 			return errors.New("it is redacted, and so cannot have a key or a value")
 		case p.Redacted:
 		case p.Stored != nil:
-			stored, err := l.exported(e)
-			if err == nil && isEdited(p.Value, stored, p.Checksum) {
+			err = l.Decode(e, reflect.New(l.field.elem).Interface())
+			export := func() (json.RawMessage, error) { return l.exported(e) }
+			if err == nil && isEdited(p.Value, p.Checksum, export) {
 				return errEdited
 			}
-			return err
 		case p.Value == nil:
 			return errors.New("it has no value")
 		default:
