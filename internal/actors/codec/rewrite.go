@@ -1,6 +1,7 @@
 package codec
 
 import (
+	"cmp"
 	"reflect"
 
 	"google.golang.org/protobuf/proto"
@@ -184,7 +185,7 @@ func (r rewriter) rewriteEntries(l *layout, v, want, out reflect.Value) reflect.
 		newElem := r.rewrite(l.elem, elem, wanted)
 		if (newKey.IsValid() || newElem.IsValid()) && key.Equal(key) { // nothing can replace the entry of NaN
 			oldKey := addressableCopy(key)
-			changes = append(changes, change{oldKey, validOr(newKey, oldKey), validOr(newElem, addressableCopy(elem))})
+			changes = append(changes, change{oldKey, cmp.Or(newKey, oldKey), cmp.Or(newElem, addressableCopy(elem))})
 		}
 		return true
 	})
@@ -197,13 +198,6 @@ func (r rewriter) rewriteEntries(l *layout, v, want, out reflect.Value) reflect.
 		out.SetMapIndex(ch.key, ch.elem)
 	}
 	return out
-}
-
-func validOr(v, other reflect.Value) reflect.Value {
-	if v.IsValid() {
-		return v
-	}
-	return other
 }
 
 // orCopy returns out, or a shallow copy of v if out is invalid.

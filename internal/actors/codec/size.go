@@ -183,8 +183,7 @@ func (m *meter) addValue(b []byte, t reflect.Type) (rest []byte) {
 	for c, isItem = m.step(c); isItem; c, isItem = m.step(c) {
 		var key []byte
 		if class == objectClass {
-			key, c.rest = cut(m.syntax, c.rest)
-			c, _ = m.step(c)
+			key, c = cutKey(m.syntax, c)
 		}
 		c.rest = m.addValue(c.rest, m.addItem(t, key, c.index))
 	}

@@ -109,13 +109,12 @@ func cborHead(b []byte) (major byte, argument uint64, size int) {
 	return major, argument, size
 }
 
-// cborSize returns the size of the first item of b.
-func cborSize(b []byte) int {
+func (s cborSyntax) size(b []byte) int {
 	major, n, size := cborHead(b)
 	switch {
 	case b[0]&0x1f == cborIndefinite:
 		for b[size] != cborBreak {
-			size += cborSize(b[size:])
+			size += s.size(b[size:])
 		}
 		return size + 1
 	case major == cborBytes || major == cborText:
@@ -128,7 +127,7 @@ func cborSize(b []byte) int {
 		n = 0
 	}
 	for range n {
-		size += cborSize(b[size:])
+		size += s.size(b[size:])
 	}
 	return size
 }
@@ -160,8 +159,6 @@ func (cborSyntax) step(c cursor) (cursor, bool) {
 	c.index++
 	return c, c.count < 0 || c.index <= c.count
 }
-
-func (cborSyntax) size(b []byte) int { return cborSize(b) }
 
 func (cborSyntax) join(class valueClass, items [][]byte) []byte {
 	major := byte(cborArray)
