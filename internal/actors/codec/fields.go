@@ -49,10 +49,11 @@ func allTypesIn(t reflect.Type) []reflect.Type {
 	return typesIn(t, func(t reflect.Type) bool { return t == timeType }, func(reflect.StructField) bool { return true })
 }
 
-// encodedTypesIn is typesIn for the parts that c, which is CBOR or JSON, visits.
-func encodedTypesIn(c Codec, t reflect.Type) []reflect.Type {
-	return typesIn(t, func(t reflect.Type) bool { return HasOwnEncoding(c, t) },
-		func(f reflect.StructField) bool { return isEncoded(c, f) })
+// encodedStructsIn is typesIn for the structs whose fields c, which is CBOR or JSON, visits.
+func encodedStructsIn(c Codec, t reflect.Type) []reflect.Type {
+	isLeaf := func(t reflect.Type) bool { return HasOwnEncoding(c, t) }
+	all := typesIn(t, isLeaf, func(f reflect.StructField) bool { return isEncoded(c, f) })
+	return slices.DeleteFunc(all, func(t reflect.Type) bool { return t.Kind() != reflect.Struct || isLeaf(t) })
 }
 
 // Contains reports whether t is, or contains, a type whose pointer implements the interface iface.
@@ -83,6 +84,5 @@ func anyField(t reflect.Type, match func(reflect.StructField) bool) bool {
 
 // anyFieldWithin is anyField for all structs that c visits when it encodes a t.
 func anyFieldWithin(c Codec, t reflect.Type, match func(reflect.StructField) bool) bool {
-	hasMatch := func(t reflect.Type) bool { return !HasOwnEncoding(c, t) && anyField(t, match) }
-	return slices.ContainsFunc(encodedTypesIn(c, t), hasMatch)
+	return slices.ContainsFunc(encodedStructsIn(c, t), func(t reflect.Type) bool { return anyField(t, match) })
 }

@@ -1,6 +1,7 @@
 package codec
 
 import (
+	"bytes"
 	"encoding"
 	"encoding/json"
 	"fmt"
@@ -44,6 +45,28 @@ func ambiguousType(c Codec, t reflect.Type) string {
 		}
 	}
 	return ""
+}
+
+// ambiguousPart is ambiguousType for the parts of a type that encodes itself. Its methods may put a field
+// anywhere, so withCurrentNames cannot rename it.
+func ambiguousPart(c Codec, t reflect.Type) string {
+	return fieldProblem(c, allTypesIn(t), func(c Codec, in reflect.Type, f reflect.StructField) string {
+		hasTwoNames := c == JSON && isEncoded(c, f) && tagOf(c, f).FormerName != ""
+		if !hasTwoNames || ignoresTag(t, in, f) || ignoresTag(in, in, f) {
+			return ""
+		}
+		return fmt.Sprintf("has a JSON name that Go 1.26 ignores, and the methods of %s may use it; if your stored "+
+			"data has %q, remove the name, and otherwise move the tag to a struct that they declare", t, f.Name)
+	})
+}
+
+// ignoresTag reports whether the JSON of a zero t shows that its methods do not use the tag of the field f of in.
+func ignoresTag(t, in reflect.Type, f reflect.StructField) bool {
+	zero, tag := marshalZero(JSON, t), tagOf(JSON, f)
+	name, _ := json.Marshal(tag.Name)
+	isScalar := !bytes.ContainsAny(zero, "{[")
+	wouldShowName := in == t && !tag.IsOmissible() && schema.TagProblem(f) == ""
+	return string(zero) != "null" && (isScalar || wouldShowName && !bytes.Contains(zero, name))
 }
 
 var outlinesWithFormerNames schema.Memo[reflect.Type, *outline] // nil for a type without one

@@ -13,17 +13,16 @@ var lostFields schema.Memo[codecType, string]
 // lostField describes a field, at any depth of t, that c leaves out although no tag asks for that.
 // It returns "" if there is none. c is CBOR or JSON.
 func lostField(c Codec, t reflect.Type) string {
-	return lostFields.Get(codecType{c, t}, func() string { return fieldProblem(c, t, whyLost) })
+	return lostFields.Get(codecType{c, t}, func() string { return fieldProblem(c, encodedStructsIn(c, t), whyLost) })
 }
 
 // A fieldCheck returns what is wrong with the field f of the struct in, or "".
 type fieldCheck func(c Codec, in reflect.Type, f reflect.StructField) string
 
-// fieldProblem applies check to the fields of all structs that c visits when it encodes a t, and
-// returns the first problem.
-func fieldProblem(c Codec, t reflect.Type, check fieldCheck) string {
-	for _, in := range encodedTypesIn(c, t) {
-		if in.Kind() != reflect.Struct || HasOwnEncoding(c, in) {
+// fieldProblem applies check to the fields of the structs among types, and returns the first problem.
+func fieldProblem(c Codec, types []reflect.Type, check fieldCheck) string {
+	for _, in := range types {
+		if in.Kind() != reflect.Struct {
 			continue
 		}
 		for f := range in.Fields() {
@@ -72,7 +71,7 @@ func IgnoredPageTag(codec Codec, t reflect.Type) string {
 	if c == nil || EncodesNatively(codec, t) {
 		return ""
 	}
-	return fieldProblem(c, t, func(c Codec, _ reflect.Type, f reflect.StructField) string {
+	return fieldProblem(c, encodedStructsIn(c, t), func(c Codec, _ reflect.Type, f reflect.StructField) string {
 		if f.Tag.Get("page") == "-" && f.IsExported() && isEncoded(c, f) {
 			return "is inside a page, so it would be stored in spite of `page:\"-\"`; " +
 				"add `json:\"-\"`, and no cbor tag"

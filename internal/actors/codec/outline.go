@@ -135,13 +135,17 @@ func (b *outlineBuilder) addFields(o *outline, t reflect.Type) {
 
 // encodeZero returns the encoding of the zero value of a struct or an array. It returns null if that fails,
 // and if the struct decodes itself, because it may then give a field that is left out a default.
-func (b *outlineBuilder) encodeZero(t reflect.Type) (zero []byte) {
-	zero = []byte(syntaxOf(b.codec).null())
+func (b *outlineBuilder) encodeZero(t reflect.Type) []byte {
 	if implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[jsonv2.UnmarshalerFrom](), reflect.TypeFor[cbor.Unmarshaler]()) {
-		return zero
+		return []byte(syntaxOf(b.codec).null())
 	}
+	return marshalZero(b.codec, t)
+}
+
+func marshalZero(c Codec, t reflect.Type) (zero []byte) {
+	zero = []byte(syntaxOf(c).null())
 	defer func() { _ = recover() }() // the application may never send a zero value
-	if encoded, err := b.codec.Marshal(reflect.New(t).Interface()); err == nil {
+	if encoded, err := c.Marshal(reflect.New(t).Interface()); err == nil {
 		return encoded
 	}
 	return zero

@@ -19,9 +19,8 @@ import (
 // implements reports whether a type, or a pointer to it, implements one of the given interfaces. The methods
 // of json.Number do not count: clusters have registered it as a string, and would refuse another kind.
 func implements(t reflect.Type, some ...reflect.Type) bool {
-	return t.Kind() != reflect.Interface && schema.Deref(t) != jsonNumberType && slices.ContainsFunc(some, func(i reflect.Type) bool {
-		return t.Implements(i) || reflect.PointerTo(t).Implements(i)
-	})
+	isImplemented := func(i reflect.Type) bool { return t.Implements(i) || reflect.PointerTo(t).Implements(i) }
+	return t.Kind() != reflect.Interface && schema.Deref(t) != jsonNumberType && slices.ContainsFunc(some, isImplemented)
 }
 
 var protoMessageType = reflect.TypeFor[proto.Message]()
@@ -64,15 +63,11 @@ func HasOwnEncoding(c Codec, t reflect.Type) bool {
 // Base returns the codec that c uses for ordinary Go values: JSON for JSON, and CBOR for CBOR and
 // as the fallback of Protobuf and Binary. It returns nil for a custom codec.
 func Base(c Codec) Codec {
-	switch c := c.(type) {
-	case jsonCodec:
-		return c
-	case cborCodec, protobuf:
+	switch {
+	case c == JSON:
+		return JSON
+	case c == CBOR || c == Protobuf || isBinaryCodec(c):
 		return CBOR
-	case copying:
-		if c.Codec == Binary {
-			return CBOR
-		}
 	}
 	return nil
 }
@@ -107,7 +102,7 @@ func encodingProblem(c Codec, t reflect.Type, enclosing []reflect.Type) string {
 	case ambiguousType(c, t) != "":
 		return ambiguousType(c, t)
 	case HasOwnEncoding(c, t): // its methods are trusted, unless they are an embedded field's
-		return shadowedFields(c, t, HasOwnEncoding)
+		return cmp.Or(shadowedFields(c, t, HasOwnEncoding), ambiguousPart(c, schema.Deref(t)))
 	case c == JSON && encodesItself(c, t):
 		return fmt.Sprintf("%s encodes itself as JSON but cannot decode it; add UnmarshalJSON or UnmarshalText", t)
 	case encodesItself(c, t):
@@ -213,5 +208,5 @@ func Problem(codec Codec, t reflect.Type) string {
 		return fmt.Sprintf("%s has only one of MarshalBinary and UnmarshalBinary; both are needed", target)
 	}
 	tagProblem := func(_ Codec, _ reflect.Type, f reflect.StructField) string { return schema.TagProblem(f) }
-	return cmp.Or(fieldProblem(c, t, tagProblem), encodingProblem(c, t, nil), lostField(c, t))
+	return cmp.Or(fieldProblem(c, encodedStructsIn(c, t), tagProblem), encodingProblem(c, t, nil), lostField(c, t))
 }

@@ -33,9 +33,7 @@ type Merger struct {
 // rewritten, or nil if the type or the codec needs none.
 func MergerOf(c Codec, t reflect.Type) *Merger {
 	base := baseFor(c, t)
-	if base == nil || !slices.ContainsFunc(encodedTypesIn(base, t), func(t reflect.Type) bool {
-		return t.Kind() == reflect.Struct && !HasOwnEncoding(base, t)
-	}) {
+	if base == nil || len(encodedStructsIn(base, t)) == 0 {
 		return nil
 	}
 	return &Merger{codec: base, syntax: syntaxOf(base)}

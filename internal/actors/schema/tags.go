@@ -46,11 +46,13 @@ func (e Encoder) TagOf(f reflect.StructField) Tag {
 	return t
 }
 
+const quotes = "\\'\"`" // Go 1.27 may cut a name off at one of them
+
 // isInvalidInGo126 reports whether Go 1.26 ignores a name with r. Beyond ASCII, it takes only the letters and digits
-// of Unicode 15. TagProblem refuses the quotes.
+// of Unicode 15.
 func isInvalidInGo126(r rune) bool {
 	isKnown := unicode.In(r, unicode.Letter, unicode.Digit) && unicode.Is(UnicodeOfGo126, r)
-	return !isKnown && (r < ' ' || r > '~')
+	return !isKnown && (r < ' ' || r > '~' || strings.ContainsRune(quotes, r))
 }
 
 // Has reports whether t has an option.
@@ -68,7 +70,7 @@ func TagProblem(f reflect.StructField) string {
 	if !f.IsExported() && !f.Anonymous {
 		return ""
 	}
-	if name := JSONEncoder.TagOf(f).Name; strings.ContainsAny(name, "\\'\"`") {
+	if name := JSONEncoder.TagOf(f).Name; strings.ContainsAny(name, quotes) {
 		return fmt.Sprintf("has a quote or a backslash in its JSON name %q, which Go 1.26 replaces by %q, and Go 1.27 "+
 			"may cut off there; give it the name that your stored data has", name, f.Name)
 	}
