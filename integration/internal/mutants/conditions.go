@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"go/ast"
-	"go/parser"
 	"go/token"
 	"maps"
 	"os"
@@ -106,15 +105,10 @@ func (g *generator) addPackage(root, dir string, wanted map[string]bool) error {
 }
 
 func (g *generator) addFile(root, name string, wanted map[string]bool) error {
-	source, err := os.ReadFile(filepath.Join(root, name))
+	file, err := readSource(root, name)
 	if err != nil {
 		return err
 	}
-	file, err := parser.ParseFile(token.NewFileSet(), name, source, parser.SkipObjectResolution)
-	if err != nil {
-		return err
-	}
-	inserts := map[int]string{} // by offset
 	for _, decl := range file.Decls {
 		f, ok := decl.(*ast.FuncDecl)
 		if !ok || !wanted[functionName(f)] {
@@ -123,8 +117,7 @@ func (g *generator) addFile(root, name string, wanted map[string]bool) error {
 		function := file.Name.Name + "." + functionName(f)
 		counts := map[string]int{}
 		for _, c := range conditions(f) {
-			from, to := int(c.expr.Pos()-file.FileStart), int(c.expr.End()-file.FileStart)
-			text := strings.Join(strings.Fields(string(source[from:to])), " ")
+			text := strings.Join(strings.Fields(file.textOf(c.expr)), " ")
 			m := &mutant{id: len(g.mutants) + 1, function: function, dir: path.Dir(name)}
 			m.name = fmt.Sprintf("%s: %s -> %t", function, text, c.forced)
 			counts[m.name]++
@@ -132,16 +125,13 @@ func (g *generator) addFile(root, name string, wanted map[string]bool) error {
 				m.name += fmt.Sprintf(" (%d)", n)
 			}
 			g.mutants = append(g.mutants, m)
-			inserts[from] += fmt.Sprintf("mutate(%d, %t, ", m.id, c.forced)
-			inserts[to] += ")"
+			file.inserts[c.expr.Pos()] += fmt.Sprintf("mutate(%d, %t, ", m.id, c.forced)
+			file.inserts[c.expr.End()] += ")"
 			delete(wanted, functionName(f))
 		}
 	}
-	for _, offset := range slices.Backward(slices.Sorted(maps.Keys(inserts))) {
-		source = slices.Insert(source, offset, []byte(inserts[offset])...)
-	}
-	if len(inserts) > 0 {
-		g.files[name] = string(source)
+	if len(file.inserts) > 0 {
+		g.files[name] = file.rewritten()
 	}
 	return nil
 }

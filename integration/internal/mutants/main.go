@@ -10,6 +10,12 @@
 // search begin: a few seeds, then the tests of the mutant's package, then more seeds. A mutant that
 // panics, hangs or runs out of memory counts as killed. The command fails for a survivor that
 // testdata/survivors.txt does not explain.
+//
+// With -planted, the command runs the planted bugs instead, as "make planted-known" does. These are
+// larger mistakes, written as diffs; see parsePlants. They too share one build; see plantAll. The
+// simulator must find those of testdata/planted.txt, and integration/planted.md remembers a seed
+// for each. Those of testdata/found-by-tests.txt name their test. A seed or a test counts only if
+// it passes in the same build while no bug is switched on.
 package main
 
 import (
@@ -31,6 +37,11 @@ const (
 	killedFile    = dataDir + "killed.txt"
 	survivorsFile = dataDir + "survivors.txt"
 	buildDir      = "bin/mutants"
+
+	plantedFile      = dataDir + "planted.txt"
+	foundByTestsFile = dataDir + "found-by-tests.txt"
+	tableFile        = "integration/planted.md"
+	plantedBuildDir  = "bin/planted"
 )
 
 type options struct {
@@ -49,11 +60,17 @@ func main() {
 	flag.IntVar(&o.seeds, "seeds", 100, "run at most so many seeds with each mutant")
 	flag.IntVar(&o.workers, "p", runtime.NumCPU(), "run so many processes at once")
 	flag.BoolVar(&o.resume, "resume", false, "do not run the remembered seeds and tests again")
-	flag.BoolVar(&o.all, "all", false, "also search for the listed survivors, and for seeds in place of tests")
+	flag.BoolVar(&o.all, "all", false, "also search for the listed survivors, and for seeds in place of tests;\n"+
+		"with -planted, ignore the remembered seeds")
+	planted := flag.Bool("planted", false, "run the planted bugs instead; of the other flags, only -only, -p and -all apply")
 	flag.Parse()
+	run := runMutants
+	if *planted {
+		run = runPlanted
+	}
 	root, err := os.Getwd()
 	if err == nil {
-		err = runMutants(root, o)
+		err = run(root, o)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

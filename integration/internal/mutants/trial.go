@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -33,7 +34,8 @@ func (t trial) command() (dir string, args []string) {
 	if t.isSeed() {
 		return simulatorDir, append([]string{"-test.run=^TestSim$", "-seed"}, words[1:]...)
 	}
-	return words[0], append([]string{"-test.run=^" + words[1] + "$"}, words[2:]...)
+	pattern := "^" + strings.ReplaceAll(words[1], "/", "$/^") + "$" // a subtest follows a slash
+	return words[0], append([]string{"-test.run=" + pattern}, words[2:]...)
 }
 
 // memo calls a function once for each key. It is safe for concurrent use.
@@ -46,9 +48,9 @@ func (m *memo[K, V]) get(key K, f func() (V, error)) (V, error) {
 
 // build is the module with some files replaced. It compiles each test binary when it is needed.
 type build struct {
-	root     string // of the module
-	dir      string // has the replaced files and the binaries
-	overlay  string // the argument of -overlay
+	root     string   // of the module
+	dir      string   // has the replaced files and the binaries
+	flags    []string // of go test
 	cpuLimit time.Duration
 	binaries memo[string, binary] // by package
 	profiles memo[trial, profile]
@@ -60,19 +62,19 @@ type binary struct {
 }
 
 // newBuild writes an overlay for the go command to dir. The files are named by their paths from root.
-func newBuild(root, dir string, files map[string]string, cpuLimit time.Duration) (*build, error) {
+func newBuild(root, dir string, files map[string]string, cpuLimit time.Duration, flags ...string) (*build, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
 	list, err := overlay.Write(root, dir, files)
-	return &build{root: root, dir: dir, overlay: list, cpuLimit: cpuLimit}, err
+	return &build{root: root, dir: dir, flags: append(flags, "-vet=off", "-overlay", list), cpuLimit: cpuLimit}, err
 }
 
 // binary returns the test binary of a package.
 func (b *build) binary(pkg string) (binary, error) {
 	return b.binaries.get(pkg, func() (binary, error) {
 		path := filepath.Join(b.dir, strings.ReplaceAll(pkg, "/", "_")+".test")
-		c := exec.Command("go", "test", "-c", "-vet=off", "-overlay", b.overlay, "-o", path, "./"+pkg)
+		c := exec.Command("go", slices.Concat([]string{"test", "-c", "-o", path}, b.flags, []string{"./" + pkg})...)
 		c.Dir = b.root
 		if out, err := c.CombinedOutput(); err != nil {
 			return binary{}, fmt.Errorf("build the tests of %s: %s: %w", pkg, out, err)

@@ -17,6 +17,9 @@ import (
 	"chainmail/internal/upgrade"
 )
 
+// root is the path from this directory to the module's directory.
+const root = "../../.."
+
 var upgrades = flag.Uint64("upgrades", 8, "how many seeds TestUpgrades runs")
 
 // TestUpgrades runs the core of each release beside this one. Members begin with the older build,
