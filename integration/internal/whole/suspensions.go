@@ -69,8 +69,8 @@ func (f *featureRun) activateKeys(i int) (keys []string) {
 	return keys
 }
 
-// writeAfterSuspension gives a key a TTL that has passed if member i counts it from its own time. Whether or not
-// that write takes effect, the key must stay.
+// writeAfterSuspension puts a key through member i, whose clock is behind. Counted from that clock, the TTL has
+// already ended. The put may succeed or fail, but the key must not expire.
 func (f *featureRun) writeAfterSuspension(i int, key string) {
 	ctx := context.Background()
 	_, putErr := f.snapshot(i).node.KV().Put(ctx, key, nil, kv.WithTTL(suspendTime/2))
