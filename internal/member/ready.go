@@ -154,6 +154,9 @@ func (c *checks) unlistedText() string {
 	if !c.Coordinator.HasLeader() {
 		return "this process needs a leader to register; " + cmp.Or(c.refusedText(), "a majority of the voters must run")
 	}
+	if t := c.lifecycle.trial; c.isOpen() && len(t.types()) > 0 && !isClosed(t.passed) {
+		return "this member is trying its program on the stored states"
+	}
 	return "the log does not list this incarnation and start yet"
 }
 

@@ -119,8 +119,11 @@ func (r *Reporter) Status(ctx context.Context, activity admin.Overview) Status {
 		}
 	}
 	out.Backup = cmp.Or(backup.StatusOf(activity.Members), r.Backups.Status())
-	out.Problems = problemsOf(facts{Status: out, placement: p, activity: activity,
-		noLeader: noLeader, awaitsVote: r.Log.AwaitsVote()})
+	f := facts{Status: out, placement: p, activity: activity, noLeader: noLeader, awaitsVote: r.Log.AwaitsVote()}
+	if slices.ContainsFunc(p.Builds, func(s membership.BuildState) bool { return s.IsRebuilding }) {
+		f.indexes = Indexes(ctx, r)
+	}
+	out.Problems = problemsOf(f)
 	return out
 }
 

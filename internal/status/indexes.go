@@ -12,6 +12,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
+	"chainmail/internal/plural"
 	"chainmail/internal/syncx"
 	"chainmail/ring"
 )
@@ -69,6 +70,10 @@ func withBuild(p *membership.Placement, x admin.IndexStatus) admin.IndexStatus {
 	s := p.BuildOf(x.Type, x.Index)
 	if s.IsRebuilding {
 		x.Unindexed = max(x.Unindexed, 1) // it is not ready until the leader has said so
+		if x.Problem == "" && !hasMajorities(p, x.Type, x.Silent) {
+			missing := slices.Sorted(slices.Values(slices.Concat(x.Silent, UnavailableReplicas(p))))
+			x.Problem = "waiting for members that are silent or refilling: " + plural.List(slices.Compact(missing), ", ")
+		}
 		x.Problem = cmp.Or(p.WhyRebuildWaits(s), x.Problem)
 		return x
 	}
@@ -185,7 +190,7 @@ func (r *Reporter) localIndexStatus(ctx context.Context, c membership.Constraint
 		s.Problem = r.Host.IndexProblem(typ, index)
 	}
 	if s.Unindexed > 0 && build.IsRebuilding {
-		s.Problem = cmp.Or(s.Problem, "copies on member "+r.ID+" are not indexed or not tried yet")
+		s.Problem = "waiting for member " + r.ID + ": " + cmp.Or(s.Problem, "some copies are not indexed or not tried yet")
 	}
 	return s, nil
 }

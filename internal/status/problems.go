@@ -29,9 +29,10 @@ const NoClusterHint = "cluster join ADDR, or for a new cluster: cluster bootstra
 type facts struct {
 	Status
 	placement  *membership.Placement
-	activity   admin.Overview // empty if the other members were not asked
-	noLeader   string         // why the asked member reaches no leader
-	awaitsVote bool           // the asked member should be a voter, and is none yet
+	activity   admin.Overview      // empty if the other members were not asked
+	indexes    []admin.IndexStatus // empty unless one is being rebuilt
+	noLeader   string              // why the asked member reaches no leader
+	awaitsVote bool                // the asked member should be a voter, and is none yet
 }
 
 type problemList []admin.StatusProblem
@@ -252,10 +253,13 @@ func (l *problemList) addPrograms(f facts) {
 	for _, r := range f.placement.Rollouts() {
 		l.add(levelNotice, r.String(), "")
 	}
-	for _, s := range f.placement.Builds {
-		if s.IsRebuilding {
-			l.add(levelNotice, fmt.Sprintf("index %q of type %q is unavailable during its rebuild: %s", s.Build.Index, s.Build.Type,
-				cmp.Or(f.placement.WhyRebuildWaits(s), "the members index their keys")), "cluster index status")
+	if ids := f.needed(func(m admin.MemberStatus) bool { return m.Phase == membership.Starting && m.Code != 0 }); len(ids) > 0 {
+		l.add(levelNotice, subjectOf(ids)+" starting, and trying the program on the stored states", "")
+	}
+	for _, x := range f.indexes {
+		if f.placement.BuildOf(x.Type, x.Index).IsRebuilding {
+			l.add(levelNotice, fmt.Sprintf("index %q of type %q is unavailable during its rebuild: %s", x.Index, x.Type,
+				cmp.Or(x.Problem, "the members have finished, and the leader ends it")), "cluster index status")
 		}
 	}
 	for _, typ := range slices.Sorted(maps.Keys(f.placement.Replicas)) {

@@ -51,8 +51,12 @@ func TestEachProblemIsListedOnceWithItsRemedy(t *testing.T) {
 		{"bad: member c cannot serve: why", func(f *facts) { f.activity.Members[2].Problem = "why" }},
 		{`notice: index "mail" of type "user" is unavailable during its rebuild: the program on b finds`, func(f *facts) {
 			f.placement.Builds = []membership.BuildState{{Build: membership.Build{Type: "user", Index: "mail"},
-				IsRebuilding: true, DisputedBy: []string{"b"}}}
-			f.placement.Replicas = map[string]int{"": 3}
+				IsRebuilding: true}}
+			f.indexes = []admin.IndexStatus{{Type: "user", Index: "mail", Problem: "the program on b finds"}, {Index: "ready"}}
+		}},
+		{"notice: member b is starting, and trying", func(f *facts) {
+			f.activity.Members[1].Phase = membership.Starting
+			f.activity.Members[1].Code = 1
 		}},
 		{"bad: delivery is paused", func(f *facts) { f.placement.Delivery.Paused = true }},
 		{"bad: calls fail", func(f *facts) { f.activity.Blocked = make([]admin.BlockedKey, 2) }},

@@ -235,7 +235,7 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	case rate > 0 && len(m.Filling) > 0:
 		return one(stage, "to lift the limit: cluster limits --rate 0", "it fetches no more than %d bytes of copies per second", rate)
 	case m.Refilling:
-		return one(v.ages[isRefilling+w.Member], progressHint, "it has lost its copies and fetches them again")
+		return one(v.ages[isRefilling+w.Member], progressHint, "it has lost its copies and fetches them again, or tries its program on them")
 	}
 	return one(stage, progressHint, "it fetches or compares copies, or tries its program on them")
 }
