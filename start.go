@@ -121,6 +121,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 		return err
 	}
 	n.caller.Types = host.Describe(types)
+	n.self.Code = host.Code(types)
 	n.caller.Measures = calls.NewMeasures(n.caller.Types)
 	for _, t := range types {
 		for _, m := range t.Methods() {
@@ -133,7 +134,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	if n.cfg.HTTPAddr != "" {
 		n.caller.Measures.Read() // the first Read starts sampling, so that the HTTP API can show the last hour
 	}
-	if err := n.openCoordinator(types); err != nil {
+	if err := n.openCoordinator(); err != nil {
 		return err
 	}
 	node.handle, node.raft = calls.Via(n.self), n.coord.Handle()
@@ -316,12 +317,12 @@ func (n *parts) openClockFile() (member.ClockFile, error) {
 	return member.OpenClockFile(filepath.Join(n.cfg.DataDir, "cluster-time"))
 }
 
-func (n *parts) openCoordinator(types []*host.Type) (err error) {
+func (n *parts) openCoordinator() (err error) {
 	c := &n.cfg
 	n.coord, err = coordinator.Open(coordinator.Config{
 		Self: membership.Member{ID: n.id, Address: n.self.Address, HTTP: c.HTTPAddr, Zone: c.Zone, Weight: c.Weight,
 			NonVoter: c.NonVoter, Program: c.Version, Supports: admin.Versions(n.machine.Supports),
-			Incarnation: n.self.Incarnation, Start: n.self.StartNumber(), Durable: n.self.Durable, Code: host.Code(types)},
+			Incarnation: n.self.Incarnation, Start: n.self.StartNumber(), Durable: n.self.Durable, Code: n.self.Code},
 		Types: n.caller.Types, Init: membership.Init{Replicas: c.Replicas, Limits: c.Transfer},
 		DataDir: n.raftDir(), MinVersion: n.self.MinVersion, ClusterName: c.ClusterName, ClusterID: n.self.ClusterID,
 		Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport},

@@ -12,12 +12,15 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/machine"
+	"chainmail/internal/member"
 	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
+	"chainmail/rpc"
 )
 
 // hiddenAge is an age that no sample state has.
@@ -107,6 +110,95 @@ func TestWriteOfACanaryCostsTheOldProgramNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// usersStalling returns the type user with the index mail. While isStalled is set, the trial of a user of
+// hiddenAge does not end.
+func usersStalling(ctx context.Context, isStalled *atomic.Bool) userProgram {
+	p := indexedUsers()
+	p.byMail = actor.Unique(p.typ, "mail", func(u *user) []string {
+		if u.Age == hiddenAge && isStalled.Load() {
+			<-ctx.Done()
+		}
+		return []string{u.Mail}
+	})
+	return p
+}
+
+// The canary m0 writes the first state that shows its change. Its other replicas m1 and m2 store that state.
+func TestCanaryYieldsAfterACrashBeforeTheTrial(t *testing.T) {
+	for name, x := range map[string]struct {
+		members int
+		crashed []int
+		rebuilt []int // these return with another executable that has the old function
+	}{
+		"old replicas":           {3, []int{1, 2}, nil},
+		"one old replica":        {3, []int{1}, nil},
+		"all members":            {3, []int{0, 1, 2}, nil},
+		"first one rebuilt":      {3, []int{1, 2}, []int{1}},
+		"last one rebuilt":       {3, []int{1, 2}, []int{2}},
+		"others stay":            {5, []int{1, 2}, nil},
+		"others return earlier":  {5, []int{3, 4, 1, 2}, nil},
+		"others stay, 1 rebuilt": {5, []int{1, 2}, []int{2}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if x.members > 3 {
+				testenv.SkipUnlessNightly(t)
+			}
+			testenv.VirtualTime(t, func(t *testing.T) {
+				var isStalled atomic.Bool
+				old, canary, rebuilt := usersStalling(t.Context(), &isStalled), usersHiding(), indexedUsers("mail")
+				r := startDurableUsers(t, x.members, old)
+				r.deploy(canary, 0)
+				key := r.keyOf("m0", "m1", "m2")
+				isStalled.Store(true)
+				setUser(t, r, key, user{Mail: "m", Age: hiddenAge}, nil)
+				r.Kill(x.crashed...)
+				isStalled.Store(false)
+				for _, i := range x.crashed {
+					time.Sleep(time.Second)
+					r.next = old
+					switch {
+					case i == 0:
+						r.next = canary
+					case slices.Contains(x.rebuilt, i):
+						r.next = rebuilt
+					}
+					r.Restart(i)
+				}
+				r.Settle()
+				for _, pause := range []time.Duration{3 * time.Second, time.Minute} { // a canary tries its copies again
+					time.Sleep(pause)
+					r.wantReady("m0")
+					for i := 1; i < x.members; i++ {
+						wantHits(t, old.byMail.Find(within(t, time.Second), r.Node(i), "m"), key+"=m")
+					}
+				}
+				r.take("m", rpc.ErrDuplicate)
+			})
+		})
+	}
+}
+
+// Nothing tells which of the two programs has the former function, so the one that registered first stays.
+func TestIndexStaysRightIfOnlyNewProgramsSurviveACrash(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var isStalled atomic.Bool
+		canary, rebuilt := usersHiding(), indexedUsers("mail")
+		r := startDurableUsers(t, 3, usersStalling(t.Context(), &isStalled))
+		r.deploy(canary, 0)
+		key := r.keyOf("m0")
+		isStalled.Store(true)
+		setUser(t, r, key, user{Mail: "m", Age: hiddenAge}, nil)
+		r.next = rebuilt
+		r.Restart(1, 2)
+		r.Settle()
+		r.wantReady("m1", "m2")
+		wantHits(t, canary.byMail.Find(within(t, time.Second), r.Node(0), "m"), "")
+		wantNeverWrong(t, rebuilt, r.Node(1), key, "m")
+		r.deploy(rebuilt, 0)
+		r.wantRebuilt(key, "m")
+	})
 }
 
 // The old owner changes no entry, and is gone before it could try the state with the new program.
@@ -267,6 +359,23 @@ func TestStatusExplainsAnIndexThatIsNotDeterministic(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		if got := r.status().Problem; !strings.Contains(got, "depend only on the stored fields") {
 			t.Errorf("got the problem %q, want one that blames the function of the index", got)
+		}
+	})
+}
+
+func TestStatusNamesTheMemberThatHoldsUpARebuild(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := startDurableUsers(t, 1, indexedUsers("mail"))
+		setUser(t, r, "ada", user{Mail: "slow"}, nil)
+		r.deploy(usersBy(func(mail string) string {
+			if mail == "slow" {
+				syncx.Sleep(t.Context(), 2*time.Second)
+			}
+			return strings.ToUpper(mail)
+		}), 0)
+		got := fmt.Sprint(member.Of(r.Node(0)).Reporter.Status(t.Context(), admin.Overview{}).Problems)
+		if want := "during its rebuild: waiting for member m0"; !strings.Contains(got, want) {
+			t.Errorf("got the problems %s, want %q", got, want)
 		}
 	})
 }

@@ -24,9 +24,9 @@ import (
 //	           and no member disputes them
 //
 // While the index is ready, a member that disputes it owns no keys of its type. So a canary does no harm,
-// and can be rolled back. If only its own write shows its change, the Senior replica of that key reports the
-// dispute for it. During a rebuild all members own keys, and queries and new unique values are unavailable. A
-// member with the former program may write wrong entries meanwhile. The rebuild then begins again.
+// and can be rolled back. If only its own write shows its change, the Incumbent program reports the dispute
+// for it, or else the Senior replica. During a rebuild all members own keys, and queries and new unique values
+// are unavailable. A member with the former program may write wrong entries meanwhile. The rebuild then begins again.
 
 // Build is one attempt to give all keys of a type their entries in an index.
 type Build struct {
@@ -215,24 +215,39 @@ func (p *Placement) WhyUnfitFor(typ, index string, schema int) string {
 	return ""
 }
 
-// Senior returns the possible owner in a replica set whose program was there first. A member with a full
-// disk comes last, because it does not get the newest states.
-func Senior(p *Placement, typ string, set []string) string {
-	since := func(m Member) uint64 {
-		isAlike := func(o Member) bool { return o.ID != m.ID && o.Types == m.Types && o.Code == m.Code && p.Places(o.ID) }
-		switch {
-		case m.DiskFull:
-			return math.MaxUint64
-		case slices.ContainsFunc(p.Members, isAlike):
-			return max(m.Types, m.Since) // the revision at which its program first registered
-		}
-		return m.Marked // the last member with a program may have missed the rollout of the next one
+// Incumbent returns the Member.Code of the earliest program in a replica set that has several, or else 0. Its
+// members need not be up, so a crash changes nothing. It has lost that place if it disputes an index, or if a
+// later program is on most members: it may have missed a rollout, and many writes.
+func Incumbent(p *Placement, typ string, set []string) uint32 {
+	onRing := definitionsOnRing(p, typ)
+	isOutside := func(m Member) bool { return onRing[m.ID].Name == "" || !slices.Contains(set, m.ID) }
+	replicas := slices.DeleteFunc(slices.Clone(p.Members), isOutside)
+	slices.SortFunc(replicas, func(a, b Member) int { return cmp.Compare(a.Since, b.Since) })
+	if len(replicas) == 0 || replicas[0].Code == replicas[len(replicas)-1].Code {
+		return 0
 	}
-	return p.Owner(typ, slices.SortedStableFunc(slices.Values(set), func(a, b string) int {
-		x, _ := p.Member(a)
-		y, _ := p.Member(b)
-		return cmp.Or(cmp.Compare(since(x), since(y)), cmp.Compare(x.Marked, y.Marked))
-	}))
+	first, counts := replicas[0], map[uint32]int{}
+	for id := range onRing {
+		m, _ := p.Member(id)
+		counts[m.Code]++
+		isOvertaken := m.Since > first.Since && 2*counts[m.Code] > len(onRing)
+		if isOvertaken || m.Code == first.Code && !Maintains(p, m, typ) {
+			return 0
+		}
+	}
+	return first.Code
+}
+
+// Senior returns the possible owner in a replica set that has run longest. A member with a full disk comes
+// last, because it does not get the newest states.
+func Senior(p *Placement, typ string, set []string) string {
+	since := func(id string) uint64 {
+		if m, _ := p.Member(id); !m.DiskFull {
+			return m.Marked
+		}
+		return math.MaxUint64
+	}
+	return p.Owner(typ, slices.SortedStableFunc(slices.Values(set), func(a, b string) int { return cmp.Compare(since(a), since(b)) }))
 }
 
 // HasUntriedOwner reports whether some keys of a type have an owner that is still starting, as after a

@@ -30,3 +30,31 @@ func TestOnlyPossibleOwnersHoldUpARebuild(t *testing.T) {
 		}
 	}
 }
+
+func TestIncumbentIsTheEarliestProgramUnlessItHasLost(t *testing.T) {
+	for name, x := range map[string]struct {
+		codes    []uint32 // of the members a, b and so on, of which three are replicas; lower ones are earlier
+		disputer string
+		want     uint32
+	}{
+		"one canary":              {[]uint32{2, 1, 1}, "", 1},
+		"excluded canary":         {[]uint32{2, 1, 1}, "a", 1},
+		"three programs":          {[]uint32{2, 3, 1}, "", 1},
+		"two canaries of five":    {[]uint32{2, 2, 1, 1, 1}, "", 1},
+		"missed rollout":          {[]uint32{2, 1, 1, 2, 2}, "", 0},
+		"dispute outside":         {[]uint32{2, 1, 1, 1}, "d", 0},
+		"one program":             {[]uint32{2, 2, 2, 1, 1, 1}, "", 0},
+		"codes are not all known": {[]uint32{2, 1, 0}, "", 0},
+	} {
+		p := Placement{TypeSets: []TypeSet{{ID: 1, Types: []Type{{Name: "user"}}}},
+			Builds: []BuildState{{Build: Build{Type: "user", Index: "mail"}, DisputedBy: []string{x.disputer}}}}
+		for i, code := range x.codes {
+			id := string(rune('a' + i))
+			p.Members = append(p.Members, Member{ID: id, Types: 1, Code: code, Since: uint64(code), Down: code == 1})
+			p.Base = append(p.Base, ring.Member{ID: id})
+		}
+		if got := Incumbent(&p, "user", []string{"a", "b", "c"}); got != x.want {
+			t.Errorf("%s: got %d, want %d", name, got, x.want)
+		}
+	}
+}

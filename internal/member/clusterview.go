@@ -23,6 +23,7 @@ type clusterView struct {
 	identity  atomic.Pointer[transport.Identity] // the fields that depend on the placement
 	addresses atomic.Pointer[map[string]string]  // member -> address
 	revision  atomic.Uint64                      // of the last placement that all parts have; heartbeats report it
+	isUniform atomic.Bool                        // all members in that placement have this process's Code
 	wanted    chan struct{}                      // capacity 1: see WantPlacement
 }
 

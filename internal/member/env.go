@@ -34,6 +34,7 @@ type Config struct {
 	ClusterID   string // cluster that the member's data belongs to, or "" if none yet
 	Incarnation uint64
 	Starts      []uint64                // random IDs of this incarnation's starts; the current one is last
+	Code        uint32                  // see membership.Member.Code; set before Start
 	Durable     bool                    // the copies survive a restart
 	DownAfter   time.Duration           // heartbeat timeout of the failure detector
 	MinVersion  *coordinator.MinVersion // nil: kept only in memory

@@ -2,6 +2,7 @@ package member
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"chainmail/coordinator/membership"
@@ -59,6 +60,7 @@ func (f *follower) apply(p *membership.Placement) {
 	}
 	id := transport.Identity{Version: p.Version, RingDigest: f.RingDigest(p)}
 	f.identity.Store(&id)
+	f.isUniform.Store(!slices.ContainsFunc(p.Members, func(m membership.Member) bool { return m.Code != f.Code }))
 	f.Engine.SetPlacement(p.View())
 	f.reachability.watch(p)
 	// Only now, because peers assume that a member that reports a revision monitors all its members.

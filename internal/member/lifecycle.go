@@ -14,7 +14,6 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
-	"chainmail/internal/actors/host"
 	"chainmail/internal/syncx"
 	"chainmail/internal/upgrade"
 )
@@ -144,7 +143,7 @@ func (l *lifecycle) act() membership.Verdict {
 	defer done()
 	var err error
 	isUpToDate := m.Address == l.Address && m.Nonce == l.process.Nonce && m.Durable == l.Durable && !m.StoreMissing &&
-		(p.Cluster() < upgrade.Codes || m.Code == host.Code(l.Host.Types()))
+		(p.Cluster() < upgrade.Codes || m.Code == l.Code)
 	// A member that was removed for being down stays, because the leader puts it back on the ring.
 	mayLeave := m.State == membership.Draining && m.Cause != membership.CauseDown && membership.MayDepart(p, l.ID)
 	switch {

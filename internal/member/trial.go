@@ -25,7 +25,7 @@ const (
 	// trialPage is the number of copies that are read at once.
 	trialPage = 256
 	// A member that disputes an index tries all its copies again, because the reason may be gone. The pause
-	// is retrialPause plus retrialCost times the duration of the last pass.
+	// is retrialPause plus retrialCost times the duration of the last pass; see host.MaxPageTime.
 	retrialPause = 30 * time.Second
 	retrialCost  = 20
 )
@@ -67,7 +67,7 @@ type trialRound struct {
 
 func newTrial(k *clusterView) *trial {
 	t := &trial{clusterView: k, wake: make(chan struct{}, 1), began: time.Now(), passed: make(chan struct{}),
-		passedPeers: make(chan struct{}), written: map[protocol.Key][]protocol.Page{}, needsPass: true,
+		passedPeers: make(chan struct{}), written: map[protocol.Key][]protocol.Page{},
 		next: &trialRound{done: make(chan struct{})}, awaited: map[any]*trialRound{}}
 	t.awaited[membership.Starting] = t.next // a start need not wait for the writes that arrive during its pass
 	t.result.Store(new(trialResult))
@@ -90,12 +90,8 @@ func (t *trial) NoteWrites(puts []protocol.Put) {
 		return
 	}
 	// A change of a large copy costs a read of all its pages, so it is tried only if something hints at a finding.
-	placement, code := t.Placement(), host.Code(t.Host.Types())
-	mayDiffer := slices.ContainsFunc(placement.Members, func(m membership.Member) bool { return m.Code != code })
-	isRollout := mayDiffer
-	if placement.Cluster() < upgrade.Codes {
-		isRollout = len(placement.TypeSets) > 1 || placement.Running != nil
-	}
+	placement, mayDiffer := t.Placement(), !t.isUniform.Load()
+	isRollout := mayDiffer && (placement.Cluster() >= upgrade.Codes || len(placement.TypeSets) > 1 || placement.Running != nil)
 	for i := range puts {
 		p := &puts[i]
 		d := t.types()[p.Key.Type]
@@ -165,7 +161,7 @@ func (t *trial) runTrial() {
 	defer w.Close()
 	var findings *host.Findings
 	var round *trialRound
-	var nextPass time.Time
+	var nextPass time.Time               // zero: at once
 	var hasPeerFindings, isReported bool // since the last pass
 	markPassed := sync.OnceFunc(func() { close(t.passed) })
 	markPeersPassed := sync.OnceFunc(func() { close(t.passedPeers) })
@@ -177,7 +173,7 @@ func (t *trial) runTrial() {
 			t.next = &trialRound{done: make(chan struct{})}
 		}
 		isDisputing := len(p.DisputesOf(t.ID)) > 0
-		if !isDisputing && !t.hasDropped {
+		if !isDisputing && !t.hasDropped && !nextPass.IsZero() {
 			nextPass = time.Now().Add(retrialPause)
 		}
 		// Another member's new dispute starts a pass here too, because this member may have the same program.
@@ -194,20 +190,25 @@ func (t *trial) runTrial() {
 		t.needsPass = false
 		t.mu.Unlock()
 		if isDue {
-			began := time.Now()
 			findings = t.Host.NewFindings()
 			hasPeerFindings, isReported = false, false
-			round.err = t.tryAll(findings)
-			if round.err != nil { // the engine has stopped
+			elapsed, err := t.tryAll(findings)
+			if err != nil { // the engine has stopped
+				round.err = err
 				close(round.done)
 				return
 			}
-			nextPass = time.Now().Add(retrialPause + retrialCost*time.Since(began))
+			nextPass = time.Now().Add(retrialPause + retrialCost*elapsed)
 		} else {
 			t.tryWritten(findings)
 		}
 		// Before this process has registered, its placement may be old, and the others need not answer it.
-		if p := t.Placement(); !hasPeerFindings && t.listedBy(p) {
+		p = t.Placement()
+		if t.listedBy(p) && (!hasPeerFindings || disputes > before) && t.isRefuted(findings) {
+			nextPass = time.Time{}
+			continue
+		}
+		if t.listedBy(p) && !hasPeerFindings {
 			t.tryPeers(findings, p)
 			hasPeerFindings = true
 		}
@@ -233,15 +234,15 @@ func (t *trial) runTrial() {
 	}
 }
 
-// tryAll tries all copies of the types that need it.
-func (t *trial) tryAll(f *host.Findings) error {
+// tryAll tries all copies of the types that need it, and returns how long that has taken.
+func (t *trial) tryAll(f *host.Findings) (elapsed time.Duration, err error) {
 	others := allBut(t.Placement(), t.ID)
 	for _, d := range t.types() {
 		for page := (protocol.Listing{More: true}); page.More; {
-			var err error
+			began := time.Now()
 			q := protocol.CopyQuery{Index: protocol.ByName, Type: d.Name, After: page.Next, Limit: trialPage, Without: others}
 			if page, err = t.Engine.Copies(t.ctx, q); err != nil {
-				return err
+				return 0, err
 			}
 			for _, x := range page.Copies {
 				k := protocol.Key{Type: d.Name, Name: x.Name}
@@ -260,9 +261,10 @@ func (t *trial) tryAll(f *host.Findings) error {
 			if isUrgent {
 				t.tryWritten(f)
 			}
+			elapsed += min(time.Since(began), host.MaxPageTime)
 		}
 	}
-	return nil
+	return elapsed, nil
 }
 
 // tryWritten tries the copies that were noted since its last call.
@@ -284,7 +286,7 @@ func (t *trial) tryCopy(f *host.Findings, k protocol.Key, pages []protocol.Page)
 		return // the engine has stopped, and so does the member
 	}
 	for _, b := range f.Try(t.types()[k.Type], k.Name, protocol.NewPages(pages)) {
-		if !t.reindex(f, k, b) {
+		if !t.reindex(f, k, pages, b) {
 			f.Dispute(b, k.Name)
 		}
 	}

@@ -31,7 +31,7 @@ const (
 	// peerTrialTimeout is how long one of these requests may take. A silent member must not keep this one
 	// from starting, and its keys have other replicas.
 	peerTrialTimeout = time.Second
-	// reindex makes maxReindexes attempts, which gives the senior replica time to act.
+	// maxReindexes and reindexPause give the earlier program a second to take a key from a canary.
 	maxReindexes = 10
 	reindexPause = 100 * time.Millisecond
 )
@@ -92,19 +92,22 @@ func (t *trial) readPeer(p *membership.Placement, member, typ string) (copies []
 	return copies, err
 }
 
-// reindex has the owner of a key write its entries in a ready build again, and reports whether they are this
-// program's then. They may come from a canary whose change no earlier state has shown. If the owner still runs
-// it, the membership.Senior replica reports a dispute for it, and the next owner corrects the key.
-func (t *trial) reindex(f *host.Findings, k protocol.Key, b membership.Build) bool {
+// reindex has the owner of a key write its entries in a ready build again, and reports whether this member need
+// not dispute them. They may come from a canary whose change no earlier state has shown. If the owner still runs
+// it, the earlier program reports a dispute for it, and the next owner corrects the key.
+func (t *trial) reindex(f *host.Findings, k protocol.Key, pages []protocol.Page, b membership.Build) bool {
 	ctx, done := context.WithTimeout(t.ctx, requestTimeout)
 	defer done()
 	d := t.types()[k.Type]
+	var incumbent uint32
 	for suspect, left := "", maxReindexes; left > 0 && ctx.Err() == nil; left-- {
 		p := t.Placement()
 		at, _ := t.Reporter.Locate(k.Type, k.Name)
 		owner, _ := p.Member(at.Owner)
-		// An owner that is starting may not have found the difference yet. It would convert key after key.
-		if s := p.BuildOf(b.Type, b.Index); s.Build != b || s.IsRebuilding || !t.listedBy(p) || owner.Phase != membership.Serving {
+		incumbent = membership.Incumbent(p, k.Type, at.Replicas)
+		// A new program that is starting may not have found the difference yet. It would convert key after key.
+		mayConvert := owner.Phase == membership.Serving || incumbent != 0 && (incumbent == t.Code || incumbent == owner.Code)
+		if s := p.BuildOf(b.Type, b.Index); s.Build != b || s.IsRebuilding || !t.listedBy(p) || !mayConvert {
 			return false
 		}
 		convertErr := d.Convert(ctx, t.Caller, k.Name)
@@ -120,13 +123,30 @@ func (t *trial) reindex(f *host.Findings, k protocol.Key, b membership.Build) bo
 			return true
 		}
 		isConfirmed := cmp.Or(err, convertErr) == nil && owner.ID == suspect
-		if isConfirmed && owner.ID != t.ID && membership.Senior(p, k.Type, at.Replicas) == t.ID {
+		if isConfirmed && (owner.ID == t.ID || owner.Code == t.Code) { // the function is not deterministic
+			return false
+		}
+		if isConfirmed && (incumbent == t.Code || incumbent == 0 && membership.Senior(p, k.Type, at.Replicas) == t.ID) {
 			_ = t.report(membership.Trial{Member: owner.ID, Start: owner.Start, Disputes: append(p.DisputesOf(owner.ID), b)})
 		}
 		suspect = owner.ID // one attempt proves nothing, because the call may have gone to the former owner
 		syncx.Sleep(ctx, reindexPause)
 	}
-	return false
+	// The key may be unavailable. A dispute would make the canary win, so the next round tries again.
+	if incumbent == t.Code {
+		t.noteWritten(k, pages, 0)
+	}
+	return incumbent == t.Code
+}
+
+// isRefuted reports whether the witnesses of some dispute in f can be corrected now. That was not so before this
+// process had registered, or while a canary owned them.
+func (t *trial) isRefuted(f *host.Findings) bool {
+	return slices.ContainsFunc(f.Report().Disputes, func(b membership.Build) bool {
+		again := t.Host.NewFindings()
+		staysWrong := func(key string) bool { return !t.reindex(again, protocol.Key{Type: b.Type, Name: key}, nil, b) }
+		return !slices.ContainsFunc(f.Witnesses[b.Type], staysWrong)
+	})
 }
 
 // copiesAt lists the copies of a member by name, with their pages.

@@ -20,9 +20,9 @@ const (
 	maxMigrations   = 16               // concurrent migrations; bounds their memory use
 	migratePage     = 256              // keys per listing request
 	migrateTimeout  = time.Minute      // for migrating one key
-	// maxPageTime is the most that one listing request adds to the duration of a scan. Otherwise a disk that
+	// MaxPageTime is the most that one listing request adds to the duration of a scan. Otherwise a disk that
 	// hangs for seconds would delay the next scan by minutes or hours.
-	maxPageTime = 100 * time.Millisecond
+	MaxPageTime = 100 * time.Millisecond
 )
 
 // CopyLister lists the copies that a member holds. *engine.Engine implements it.
@@ -132,7 +132,7 @@ func (h *Host) eachInShare(ctx context.Context, copies CopyLister, d *Type, sele
 		began := time.Now()
 		q := protocol.CopyQuery{Index: protocol.ByName, Type: d.Name, After: page.Next, Limit: migratePage, Without: absent}
 		page, err = copies.Copies(ctx, q)
-		scanning += min(time.Since(began), maxPageTime)
+		scanning += min(time.Since(began), MaxPageTime)
 		if err != nil {
 			return scanning, err
 		}
