@@ -120,7 +120,8 @@ func (r *Reporter) Status(ctx context.Context, activity admin.Overview) Status {
 	}
 	out.Backup = cmp.Or(backup.StatusOf(activity.Members), r.Backups.Status())
 	f := facts{Status: out, placement: p, activity: activity, noLeader: noLeader, awaitsVote: r.Log.AwaitsVote()}
-	if slices.ContainsFunc(p.Builds, func(s membership.BuildState) bool { return s.IsRebuilding }) {
+	isRebuilding := slices.ContainsFunc(p.Builds, func(s membership.BuildState) bool { return s.IsRebuilding })
+	if isRebuilding && len(activity.Members) > 0 { // a local status waits for no other member
 		f.indexes = Indexes(ctx, r)
 	}
 	out.Problems = problemsOf(f)

@@ -30,7 +30,7 @@ type facts struct {
 	Status
 	placement  *membership.Placement
 	activity   admin.Overview      // empty if the other members were not asked
-	indexes    []admin.IndexStatus // empty unless one is being rebuilt
+	indexes    []admin.IndexStatus // empty then too, and unless one is being rebuilt
 	noLeader   string              // why the asked member reaches no leader
 	awaitsVote bool                // the asked member should be a voter, and is none yet
 }
@@ -256,10 +256,10 @@ func (l *problemList) addPrograms(f facts) {
 	if ids := f.needed(func(m admin.MemberStatus) bool { return m.Phase == membership.Starting && m.Code != 0 }); len(ids) > 0 {
 		l.add(levelNotice, subjectOf(ids)+" starting, and trying the program on the stored states", "")
 	}
-	for _, x := range f.indexes {
-		if f.placement.BuildOf(x.Type, x.Index).IsRebuilding {
-			l.add(levelNotice, fmt.Sprintf("index %q of type %q is unavailable during its rebuild: %s", x.Index, x.Type,
-				cmp.Or(x.Problem, "the members have finished, and the leader ends it")), "cluster index status")
+	for _, s := range f.placement.Builds {
+		if s.IsRebuilding {
+			l.add(levelNotice, fmt.Sprintf("index %q of type %q is unavailable during its rebuild: %s", s.Build.Index, s.Build.Type,
+				f.whyRebuilding(s)), "cluster index status")
 		}
 	}
 	for _, typ := range slices.Sorted(maps.Keys(f.placement.Replicas)) {
@@ -294,6 +294,16 @@ func (f facts) needed(matches func(admin.MemberStatus) bool) (ids []string) {
 		}
 	}
 	return ids
+}
+
+// whyRebuilding returns what a rebuild waits for.
+func (f facts) whyRebuilding(s membership.BuildState) string {
+	for _, x := range f.indexes {
+		if x.Type == s.Build.Type && x.Index == s.Build.Index {
+			return cmp.Or(x.Problem, "the members have finished, and the leader ends it")
+		}
+	}
+	return cmp.Or(f.placement.WhyRebuildWaits(s), "the members index their keys")
 }
 
 // departing returns the members that are up and were asked to leave, and must not be switched off yet.
