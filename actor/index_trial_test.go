@@ -180,6 +180,29 @@ func TestCanaryYieldsAfterACrashBeforeTheTrial(t *testing.T) {
 	}
 }
 
+// The function differs in each pass, and agrees in each check of the witness. Both begin with the sample states.
+func TestRestartEndsAlthoughEachDisputeCanBeRefuted(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		const enough = 20 // ends a loop, so that the test fails and does not hang
+		r := startDurableUsers(t, 3, indexedUsers("mail"))
+		setUser(t, r, r.keyOf("m1"), user{Mail: "m"}, nil)
+		var trials atomic.Int32
+		r.deploy(usersBy(func(mail string) string {
+			if strings.HasPrefix(mail, "Sample") {
+				trials.Add(1)
+			}
+			if n := trials.Load(); mail == "m" && n%2 == 1 && n < enough {
+				return "other"
+			}
+			return mail
+		}), 0)
+		if got := trials.Load(); got != 3 {
+			t.Errorf("got %d passes and checks, want 2 passes and 1 check", got)
+		}
+		r.wantReady("m0")
+	})
+}
+
 // Nothing tells which of the two programs has the former function, so the one that registered first stays.
 func TestIndexStaysRightIfOnlyNewProgramsSurviveACrash(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
@@ -373,9 +396,14 @@ func TestStatusNamesTheMemberThatHoldsUpARebuild(t *testing.T) {
 			}
 			return strings.ToUpper(mail)
 		}), 0)
-		got := fmt.Sprint(member.Of(r.Node(0)).Reporter.Status(t.Context(), admin.Overview{}).Problems)
+		reporter := member.Of(r.Node(0)).Reporter
+		got := fmt.Sprint(must(reporter.Problems(t.Context())))
 		if want := "during its rebuild: waiting for member m0"; !strings.Contains(got, want) {
 			t.Errorf("got the problems %s, want %q", got, want)
+		}
+		got = fmt.Sprint(reporter.Status(t.Context(), admin.Overview{}).Problems)
+		if want := "during its rebuild: the members index their keys"; !strings.Contains(got, want) {
+			t.Errorf("got the local problems %s, want %q, for which no member is asked", got, want)
 		}
 	})
 }

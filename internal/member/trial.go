@@ -67,7 +67,7 @@ type trialRound struct {
 
 func newTrial(k *clusterView) *trial {
 	t := &trial{clusterView: k, wake: make(chan struct{}, 1), began: time.Now(), passed: make(chan struct{}),
-		passedPeers: make(chan struct{}), written: map[protocol.Key][]protocol.Page{},
+		passedPeers: make(chan struct{}), written: map[protocol.Key][]protocol.Page{}, needsPass: true,
 		next: &trialRound{done: make(chan struct{})}, awaited: map[any]*trialRound{}}
 	t.awaited[membership.Starting] = t.next // a start need not wait for the writes that arrive during its pass
 	t.result.Store(new(trialResult))
@@ -161,7 +161,8 @@ func (t *trial) runTrial() {
 	defer w.Close()
 	var findings *host.Findings
 	var round *trialRound
-	var nextPass time.Time               // zero: at once
+	var nextPass time.Time
+	var isRepeat bool                    // the pass follows one with a refuted dispute
 	var hasPeerFindings, isReported bool // since the last pass
 	markPassed := sync.OnceFunc(func() { close(t.passed) })
 	markPeersPassed := sync.OnceFunc(func() { close(t.passedPeers) })
@@ -173,7 +174,7 @@ func (t *trial) runTrial() {
 			t.next = &trialRound{done: make(chan struct{})}
 		}
 		isDisputing := len(p.DisputesOf(t.ID)) > 0
-		if !isDisputing && !t.hasDropped && !nextPass.IsZero() {
+		if !isDisputing && !t.hasDropped {
 			nextPass = time.Now().Add(retrialPause)
 		}
 		// Another member's new dispute starts a pass here too, because this member may have the same program.
@@ -183,7 +184,7 @@ func (t *trial) runTrial() {
 		for _, id := range allBut(p, t.ID) {
 			disputes += len(p.DisputesOf(id))
 		}
-		isDue := t.needsPass || disputes > before && !isDisputing || !time.Now().Before(nextPass)
+		isDue := t.needsPass || isRepeat || disputes > before && !isDisputing || !time.Now().Before(nextPass)
 		if self, _ := p.Member(t.ID); isDue && p.Running == nil && !self.Refilling { // else the pass may miss a spool
 			t.hasDropped = false
 		}
@@ -204,8 +205,10 @@ func (t *trial) runTrial() {
 		}
 		// Before this process has registered, its placement may be old, and the others need not answer it.
 		p = t.Placement()
-		if t.listedBy(p) && (!hasPeerFindings || disputes > before) && t.isRefuted(findings) {
-			nextPass = time.Time{}
+		mayBeRefuted := t.listedBy(p) && (!hasPeerFindings || disputes > before)
+		// A function that seldom differs may show a refutable dispute in each pass, so only one is repeated.
+		isRepeat = !isRepeat && mayBeRefuted && t.isRefuted(findings)
+		if isRepeat {
 			continue
 		}
 		if t.listedBy(p) && !hasPeerFindings {
