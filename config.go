@@ -201,7 +201,8 @@ const (
 func (c *Config) complete() error {
 	if c.Dev {
 		if c.DataDir != "" || len(c.RetryJoin) > 0 || c.BootstrapExpect > 0 {
-			return errors.New("config: dev runs one member in memory; leave data_dir, retry_join and bootstrap_expect out")
+			return errors.New(`config: "dev" runs one member in memory, and cannot be combined with "data_dir", ` +
+				`"retry_join" or "bootstrap_expect"`)
 		}
 		c.BindAddr = cmp.Or(c.BindAddr, "127.0.0.1:0")
 		c.Raft.Heartbeat = cmp.Or(c.Raft.Heartbeat, 100*time.Millisecond)
@@ -233,40 +234,44 @@ func (c *Config) Check() error {
 	case !slices.Contains([]string{"", StoreMemory, StorePebble, StorePostgres}, c.Store):
 		return bad("store %q is not known; use %q, %q or %q", c.Store, StoreMemory, StorePebble, StorePostgres)
 	case c.storeOrDefault() != StoreMemory && c.DataDir == "":
-		return bad("store %q needs a data_dir (Config.DataDir); to keep nothing on disk, choose dev or the store %q",
+		return bad(`store %q needs "data_dir" (Config.DataDir); to keep nothing on disk, choose "dev" or the store %q`,
 			c.storeOrDefault(), StoreMemory)
 	case (c.Store == StorePostgres) != (c.StoreDSN != ""):
-		return bad("store %q and a dsn need each other", StorePostgres)
+		return bad(`store %q requires "dsn", and no other store takes it`, StorePostgres)
 	case c.Store == StorePostgres && store.Postgres == nil:
 		return bad(`store %q is not part of this program; add this import to it: _ "chainmail/engine/store/postgres"`, StorePostgres)
 	case c.BootstrapExpect < 0 || c.BootstrapExpect > 0 && c.BootstrapExpect%2 == 0:
-		return bad("bootstrap_expect is %d; use an odd number of voters, or 0", c.BootstrapExpect)
+		return bad(`"bootstrap_expect" is %d; use an odd number of voters, or 0`, c.BootstrapExpect)
 	case c.BootstrapExpect > 1 && len(c.RetryJoin) == 0:
-		return bad("bootstrap_expect is %d but retry_join is empty: the members would never see each other", c.BootstrapExpect)
+		return bad(`"bootstrap_expect" is %d but "retry_join" is empty: the members would never see each other`,
+			c.BootstrapExpect)
 	case strings.ContainsAny(c.NodeID, "/\x00 \t\n,=") || len(c.NodeID) > 64: // flags take lists of ID=ADDR
-		return bad("node_id %q: at most 64 bytes without blanks, slashes, commas and equals signs are allowed", c.NodeID)
+		return bad(`"node_id" is %q; at most 64 bytes without spaces, slashes, commas and equals signs are allowed`,
+			c.NodeID)
 	case c.Weight < 1 || c.Weight > ring.MaxWeight:
-		return bad("weight is %d; 1 to %d are allowed", c.Weight, ring.MaxWeight)
+		return bad(`"weight" is %d; 1 to %d are allowed`, c.Weight, ring.MaxWeight)
 	case membership.CheckLimits(c.Transfer) != nil:
 		return bad("%v", membership.CheckLimits(c.Transfer))
 	case c.Replicas < 0 || c.Replicas > ring.MaxReplicas:
-		return bad("replicas is %d; 1 to %d are allowed", c.Replicas, ring.MaxReplicas)
+		return bad(`"replicas" is %d; 1 to %d are allowed`, c.Replicas, ring.MaxReplicas)
 	case c.IdempotencyRetention < time.Minute:
-		return bad("idempotency_retention is %s; at least 1m is needed, because calls are retried", c.IdempotencyRetention)
+		return bad(`"idempotency_retention" is %s; at least 1m is needed, because calls are retried`,
+			c.IdempotencyRetention)
 	case c.Membership.RemoveDownAfter > 0 && c.Membership.RemoveDownAfter < c.Membership.DownAfter:
-		return bad("remove_down_after %s is below down_after %s", c.Membership.RemoveDownAfter, c.Membership.DownAfter)
+		return bad(`"remove_down_after" (%s) is less than "down_after" (%s)`,
+			c.Membership.RemoveDownAfter, c.Membership.DownAfter)
 	}
 	if err := cmp.Or(c.Limits.check(), c.Backup.check()); err != nil {
 		return err
 	}
 	for _, a := range c.RetryJoin {
 		if err := coordinator.CheckSeed(a); err != nil {
-			return bad("retry_join has %w", err)
+			return bad(`"retry_join": %w`, err)
 		}
 	}
 	for _, k := range c.ClusterKeys {
 		if len(k) < transport.MinClusterKey {
-			return bad("a cluster key has %d bytes; at least %d are needed", len(k), transport.MinClusterKey)
+			return bad("a cluster key is %d bytes; at least %d are needed", len(k), transport.MinClusterKey)
 		}
 	}
 	types, err := host.TypesOf(c.Types)
@@ -340,7 +345,7 @@ func (c *Config) checkTLS() error {
 	t := c.TLS
 	switch {
 	case (t.CAFile == "") != (t.CertFile == "") || (t.CertFile == "") != (t.KeyFile == ""):
-		return errors.New("config: tls needs ca_file, cert_file and key_file together")
+		return errors.New(`config: the "tls" block must set all of "ca_file", "cert_file" and "key_file"`)
 	case t.Mode != "" && t.Mode != TLSInsecure:
 		return fmt.Errorf("config: tls.mode %q is not known; leave it out or use %q", t.Mode, TLSInsecure)
 	case t.Mode == TLSInsecure && t.CAFile != "":
@@ -416,7 +421,8 @@ func savedID(path string) (string, error) {
 	id, _, _ := strings.Cut(strings.TrimSpace(string(text)), "\n")
 	id = strings.TrimSpace(id)
 	if !utf8.ValidString(id) || strings.ContainsFunc(id, unicode.IsControl) {
-		return "", fmt.Errorf("%s is damaged; write the member's ID into it, or set node_id; see: cluster members", path)
+		return "", fmt.Errorf(`%s is damaged; write the member's ID into it, or set "node_id"; see: cluster members`,
+			path)
 	}
 	return id, err
 }
@@ -446,7 +452,8 @@ func (c *Config) advertised(l net.Listener) (string, error) {
 	}
 	adv = strings.Trim(adv, "[]") // an IPv6 address without a port may have brackets too
 	if ip := net.ParseIP(adv); ip != nil && ip.IsUnspecified() {
-		return "", fmt.Errorf("config: advertise %s is a wildcard: name an address that others can dial", adv)
+		return "", fmt.Errorf(`config: the "advertise" address %s is a wildcard; set an address that others can dial`,
+			adv)
 	}
 	return net.JoinHostPort(adv, port), nil
 }

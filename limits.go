@@ -78,7 +78,7 @@ func (l Limits) complete() Limits {
 func (l Limits) check() error {
 	for _, x := range l.all() {
 		if *x.value < 0 {
-			return fmt.Errorf("config: the limit %s is %d; none is below 0", x.name, *x.value)
+			return fmt.Errorf("config: limits.%s is %d; it must not be negative", x.name, *x.value)
 		}
 	}
 	if l.Memory != 0 && l.Memory < minMemory {
@@ -86,8 +86,8 @@ func (l Limits) check() error {
 			float64(l.Memory)/(1<<20), minMemory>>20)
 	}
 	if l.State > MaxMessage {
-		return fmt.Errorf("config: the limit of a state is %d bytes; at most %d are allowed: "+
-			"all of it has to fit one message between members", l.State, MaxMessage)
+		return fmt.Errorf("config: the size limit of a state is %d bytes; at most %d are allowed, "+
+			"because a state must fit in one message between members", l.State, MaxMessage)
 	}
 	return nil
 }

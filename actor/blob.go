@@ -74,7 +74,7 @@ func (b *Blob) WriteAt(src []byte, off int64) (n int, err error) {
 	case off < 0:
 		return 0, fmt.Errorf("write at %d: the offset is negative", off)
 	case off > b.maximum()-int64(len(src)):
-		return 0, fmt.Errorf("write of %d bytes at %d: a blob has at most %d bytes", len(src), off, b.maximum())
+		return 0, fmt.Errorf("write of %d bytes at %d: a blob holds at most %d bytes", len(src), off, b.maximum())
 	}
 	return b.write(src, off), nil
 }
@@ -105,7 +105,7 @@ func (b *Blob) Truncate(size int64) error {
 	case size < 0:
 		return fmt.Errorf("truncate to %d: the size is negative", size)
 	case size > b.maximum():
-		return fmt.Errorf("truncate to %d: a blob would have %[1]d bytes; at most %d are allowed", size, b.maximum())
+		return fmt.Errorf("truncate to %d: a blob would be %[1]d bytes; at most %d are allowed", size, b.maximum())
 	}
 	if size < p.Size {
 		if last := (size + blockSize - 1) / blockSize; last <= (p.Size-1)/blockSize {
@@ -132,7 +132,7 @@ func (b *Blob) Truncate(size int64) error {
 // in the past, the handler fails.
 func (b *Blob) Bytes() []byte {
 	if maximum := b.pages().MaxBytes(); b.Size() > maximum {
-		host.Fail("a blob has %d bytes, and Bytes returns at most %d; use ReadAt, or Truncate it", b.Size(), maximum)
+		host.Fail("a blob is %d bytes, but Bytes returns at most %d; use ReadAt, or Truncate it", b.Size(), maximum)
 	}
 	out := make([]byte, b.Size())
 	b.ReadAt(out, 0)

@@ -106,12 +106,12 @@ func TestDamagedPageFailsOnlyItsKey(t *testing.T) {
 			{"@expiry", "\x7f", "a time"},
 			{"List/", "\x01", "the bounds of a list"},
 			{"List/", "\x02\x01", "the bounds of a list"},
-			{"List/", "\x00\x02", "lacks its element 0"},
+			{"List/", "\x00\x02", "is missing element 0"},
 			{"Blob/", "", "the size of a blob"},
 			{"Blob/", "\x01\x02", "the size of a blob"}, // the header of a list
-			{"ByInt/text", "\xf5", "of the type int8"},
-			{"ByInt/\x80\x00\x00\x00\x00\x00\x01\x00", "\xf5", "of the type int8"},
-			{"ByUint/\x00\x00\x00\x00\x00\x00\x01\x00", "\xf5", "of the type uint8"},
+			{"ByInt/text", "\xf5", "of type int8"},
+			{"ByInt/\x80\x00\x00\x00\x00\x00\x01\x00", "\xf5", "of type int8"},
+			{"ByUint/\x00\x00\x00\x00\x00\x00\x01\x00", "\xf5", "of type uint8"},
 		} {
 			bad, damaged := fmt.Sprint("bad", i), maps.Clone(good)
 			damaged[x.page] = []byte(x.data)

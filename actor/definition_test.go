@@ -84,10 +84,10 @@ func TestDefinitionMistakes(t *testing.T) {
 				C chan int `json:"-"`
 			}
 		}]{Errors: map[uint16]error{0: one, 64534: two}}), ""},
-		"no name":     {check("", actor.Options[plain]{}), "a name has 1 to 64 bytes"},
-		"long name":   {check(strings.Repeat("n", 65), actor.Options[plain]{}), "a name has 1 to 64 bytes"},
-		"name with @": {check("@typ", actor.Options[plain]{}), "a name has"},
-		"name with /": {check("a/b", actor.Options[plain]{}), "a name has"},
+		"no name":     {check("", actor.Options[plain]{}), "a name must be 1 to 64 bytes"},
+		"long name":   {check(strings.Repeat("n", 65), actor.Options[plain]{}), "a name must be 1 to 64 bytes"},
+		"name with @": {check("@typ", actor.Options[plain]{}), "a name must be"},
+		"name with /": {check("a/b", actor.Options[plain]{}), "a name must be"},
 		"no struct":   {state[int](), "the state int is not a struct"},
 		"pointer":     {state[*plain](), "is not a struct"},
 		"page twice": {state[struct {
@@ -105,12 +105,12 @@ func TestDefinitionMistakes(t *testing.T) {
 		}](), "without / and @"},
 		"empty page": {state[struct {
 			A int `page:""`
-		}](), "a page's name has 1 to 128 bytes"},
+		}](), "a page name must be 1 to 128 bytes"},
 		"long page": {state[struct {
 			G struct {
 				A actor.List[int] `page:"xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"`
 			} `page:"xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"`
-		}](), "a page's name has 1 to 128 bytes"},
+		}](), "a page name must be 1 to 128 bytes"},
 		"channel":  {state[struct{ A chan int }](), "field A of struct { A chan int } cannot be kept: chan int is a chan"},
 		"function": {state[struct{ A func() }](), "func() is a func"},
 		"channel deeper": {state[struct {
@@ -176,7 +176,7 @@ func TestDefinitionMistakes(t *testing.T) {
 			}
 		}](), "time.Time is embedded in struct { time.Time; N int }, and its encoding would replace that of the other fields"},
 		"not swallowed":     {state[struct{ A struct{ time.Time } }](), ""},
-		"negative replicas": {check("typ", actor.Options[plain]{Replicas: -1}), "none of them may be negative"},
+		"negative replicas": {check("typ", actor.Options[plain]{Replicas: -1}), "neither may be negative"},
 		"pinned with replicas": {check("typ", actor.Options[plain]{Pinned: true, Replicas: 3}),
 			"pinned keys have one copy, but Replicas is 3"},
 		"nil error": {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: nil}}), "error 7 is nil"},
@@ -190,9 +190,9 @@ func TestDefinitionMistakes(t *testing.T) {
 			actor.Query(t, "do", nothing[int, int])
 		}), `method "do" is defined twice`},
 		"no method name": {with(func(t *actor.Type[plain]) { actor.Handle(t, "", nothing[int, int]) }),
-			"a method's name has 1 to 128 bytes"},
+			"a method name must be 1 to 128 bytes"},
 		"reserved method": {with(func(t *actor.Type[plain]) { actor.Query(t, "@do", nothing[int, int]) }),
-			`without blanks, / and @: "@do"`},
+			`without spaces, / and @: "@do"`},
 		"nil handler": {with(func(t *actor.Type[plain]) {
 			actor.Handle[plain, int, int](t, "do", nil)
 		}), `method "do" has no handler`},

@@ -466,7 +466,7 @@ func TestSnapshotHasNoDuplicates(t *testing.T) {
 func TestIndexDefinitionErrors(t *testing.T) {
 	values := func(*user) []string { return nil }
 	for want, define := range map[string]func(*actor.Type[user]){
-		"without blanks":  func(typ *actor.Type[user]) { actor.Index(typ, "a/b", values) },
+		"without spaces":  func(typ *actor.Type[user]) { actor.Index(typ, "a/b", values) },
 		"defined twice":   func(typ *actor.Type[user]) { actor.Index(typ, "a", values); actor.Index(typ, "a", values) },
 		"has no function": func(typ *actor.Type[user]) { actor.Index[user, int](typ, "a", nil) },
 	} {

@@ -67,7 +67,7 @@ func (l *List[T]) At(i uint64) (v T, ok bool) {
 	}
 	b, ok := p.Get(indexName(i))
 	if !ok { // otherwise a queue would seem empty for ever
-		host.Fail("list %s lacks its element %d; restore the key from a snapshot, or delete it", p.Field(), i)
+		host.Fail("list %s is missing element %d; restore the key from a snapshot, or delete it", p.Field(), i)
 	}
 	p.Decode(b, &v)
 	return v, true

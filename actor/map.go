@@ -141,5 +141,5 @@ func keyOf[K MapKey](name string) (k K, _ error) {
 			return k, nil
 		}
 	}
-	return k, fmt.Errorf("%q is not the encoding of a number of the type %s", name, v.Kind())
+	return k, fmt.Errorf("%q is not an encoded number of type %s", name, v.Kind())
 }

@@ -149,7 +149,7 @@ func TestIncompatibleProgramIsRefused(t *testing.T) {
 				for i := range x.programs[1:] {
 					next = x.programs[1+i]
 					if x.refusal != "" && 1+i == len(x.programs)-1 {
-						wantRefused(t, c, 0, "the program of member m0 does not fit type stored", x.refusal)
+						wantRefused(t, c, 0, "the program of member m0 is incompatible with type stored", x.refusal)
 						return
 					}
 					c.Stop(0)

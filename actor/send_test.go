@@ -228,7 +228,7 @@ func TestSendNamesWrongArgument(t *testing.T) {
 	sends := map[string]func(ctx context.Context) error{
 		"not known on any member": func(ctx context.Context) error { return actor.Send(ctx, stranger, "b", "") },
 		"key of type":             func(ctx context.Context) error { return actor.Send(ctx, m.take, "", "") },
-		"the message has":         func(ctx context.Context) error { return actor.Send(ctx, m.take, "b", strings.Repeat("x", 1<<20)) },
+		"the message is":          func(ctx context.Context) error { return actor.Send(ctx, m.take, "b", strings.Repeat("x", 1<<20)) },
 		"the delay":               func(ctx context.Context) error { return actor.Send(ctx, m.take, "b", "", actor.Delay(-1)) },
 		"ReplyTo":                 func(ctx context.Context) error { return actor.Send(ctx, m.take, "b", "", actor.ReplyTo(stranger)) },
 		"OnFailure":               func(ctx context.Context) error { return actor.Send(ctx, m.take, "b", "", actor.OnFailure(m.post)) },

@@ -22,7 +22,7 @@ func After[Req, Resp any](ctx context.Context, name string, d time.Duration, m *
 // a query, or if the handler of ctx has already returned.
 func Every[Req, Resp any](ctx context.Context, name string, d time.Duration, m *Method[Req, Resp], req Req) error {
 	if d <= 0 {
-		return fmt.Errorf("timer %q for %s: the interval %s is not above 0", name, m.Name(), d)
+		return fmt.Errorf("timer %q for %s: the interval %s is not positive", name, m.Name(), d)
 	}
 	return m.m.SetTimer(ctx, name, d, d, &req)
 }

@@ -164,7 +164,8 @@ func (h *History[I, O]) Check() bool {
 	if err := writeVisualization(h.model, info, path); err != nil {
 		path = err.Error()
 	}
-	h.t.Errorf("chainmailtest: no order of %d messages, %d of unknown outcome, explains what callers were answered.%s\npicture: %s",
+	h.t.Errorf("chainmailtest: no order of %d messages, %d of unknown outcome, "+
+		"explains the answers that callers got.%s\npicture: %s",
 		len(ops), countUnknown(ops), describeFailure(h.model, info, ops), path)
 	return false
 }

@@ -134,7 +134,7 @@ func checkSwept(ctx context.Context, n *chainmail.Node, all []member) error {
 func checkOwnerView(s admin.MemberStatus, works, shouldOwn func(id string) bool) error {
 	for _, l := range s.BrokenLinks {
 		if works(l[0]) && works(l[1]) {
-			return fmt.Errorf("%s still takes the link between %s and %s for broken", s.ID, l[0], l[1])
+			return fmt.Errorf("%s still considers the link between %s and %s broken", s.ID, l[0], l[1])
 		}
 	}
 	if i := slices.IndexFunc(s.Yielding, shouldOwn); i >= 0 {

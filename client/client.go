@@ -93,7 +93,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	tc := transport.Config{Dial: cfg.Dial, ClusterKeys: cfg.ClusterKeys, Watches: calls.KindWatch}
 	tc.Logger = logging.Sampled(logging.New(cfg.Logger))
 	if len(cfg.Token) > calls.MaxToken {
-		return nil, fmt.Errorf("client: the token has %d bytes; at most %d are allowed", len(cfg.Token), calls.MaxToken)
+		return nil, fmt.Errorf("client: the token is %d bytes; at most %d are allowed", len(cfg.Token), calls.MaxToken)
 	}
 	name, err := cfg.readTLS(&tc)
 	if err != nil {

@@ -330,7 +330,7 @@ func TestWatchAllAnyPrefix(t *testing.T) {
 			}
 		}
 		err := firstError(x.KV().WatchAll(within(t, time.Minute), longest+"p"))
-		if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "the prefix has 1025 bytes") {
+		if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "the prefix is 1025 bytes") {
 			t.Errorf("with a prefix that is too long, got %v", err)
 		}
 	})

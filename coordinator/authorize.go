@@ -31,7 +31,7 @@ import (
 const authorizationTTL = 10 * time.Second
 
 var errNoVote = errors.New("it has no vote, as far as this member and those that it asked know; " +
-	"if it leads the cluster, name members that run now in retry_join and start this one again")
+	`if it leads the cluster, list running members in "retry_join" and restart this one`)
 
 // authorize reports whether the peer of a connection may send Raft RPCs.
 func (c *rpcFilter) authorize(from *inboundConn) bool {

@@ -94,7 +94,7 @@ func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]s
 	// A second cluster beside the first would serve the same keys as empty.
 	if id, addr := c.formedAt(ctx, found); addr != "" {
 		return fmt.Errorf("%w: member %s at %s belongs to it. Join it there. "+
-			"For another cluster, name other voters, and take the address out of retry_join", ErrFormed, id, addr)
+			`For another cluster, name other voters, and remove the address from "retry_join"`, ErrFormed, id, addr)
 	}
 	// This member may have joined during the checks. A silent voter no longer matters then.
 	if err := cmp.Or(c.checkNotFormed(), found.err); err != nil {
@@ -148,7 +148,7 @@ func (c *Coordinator) checkNotFormed() error {
 	}
 	// A member learns the cluster ID before it receives the first entry.
 	if c.raft.LastIndex() > 0 || c.ClusterID() != "" {
-		return fmt.Errorf("%w; use join to add members to it", ErrFormed)
+		return fmt.Errorf("%w; use `cluster join` to add members to it", ErrFormed)
 	}
 	return nil
 }
@@ -173,7 +173,7 @@ func (c *Coordinator) writeFirstEntry(ctx context.Context, voters map[string]str
 	}
 	// An interrupted search may have missed a cluster, and old reservations may have expired.
 	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("check the voters and retry_join: %w", err)
+		return fmt.Errorf(`check the voters and "retry_join": %w`, err)
 	}
 	var cfg raft.Configuration
 	// Sorted, because all founders must write the same entry.
@@ -345,7 +345,7 @@ func (c *requestHandler) addServer(q joinRequest) error {
 		now, err := c.statusOfServer(c.ctx, raft.Server{ID: s.ID, Address: raft.ServerAddress(q.Address)})
 		switch {
 		case err != nil && nobodyListens(err), err == nil && now.Process != q.Process:
-			return fmt.Errorf("member %s asks to join, but does not listen at %s; check its setting advertise",
+			return fmt.Errorf(`member %s asks to join, but does not listen at %s; check its "advertise" setting`,
 				q.ID, q.Address)
 		case err == nil && now.HasState:
 			return nil
@@ -466,18 +466,18 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 	}
 	// While a seed is silent, this member may refuse the leader's entries; see isConfirmedVoter.
 	if c.Joined() && len(errs) > 0 {
-		return waitingFor("this member was admitted, but no member at the addresses of --join or retry_join confirms "+
-			"its leader; if that lasts, correct them and restart this member", seeds)
+		return waitingFor(`this member was admitted, but no member at the addresses of --join or "retry_join" `+
+			"confirms its leader; if this persists, correct them and restart this member", seeds)
 	}
 	// A cluster has existed. A new one would serve its keys as empty.
 	if id != "" {
-		return waitingFor(fmt.Sprintf("members have data of cluster %s, but none with its Raft log answers; "+
+		return waitingFor(fmt.Sprintf("members hold data of cluster %s, but no member with its Raft log answers; "+
 			"start one that has it, "+
 			"or restore a snapshot into a new cluster", id), seeds)
 	}
 	// Without BootstrapExpect, this member only waits, for a cluster or for an operator.
 	if c.cfg.BootstrapExpect == 0 && len(seeds.diagnostics) > 0 {
-		return waitingFor("no cluster answers at the addresses of retry_join", seeds)
+		return waitingFor(`no cluster answers at the addresses in "retry_join"`, seeds)
 	}
 	if c.cfg.BootstrapExpect == 0 {
 		return nil
@@ -502,7 +502,8 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 		}
 	}
 	ids := sortedKeys(founders)
-	sees := fmt.Sprintf("%d members are to form a cluster, and this one sees %s", expect, strings.Join(ids, ", "))
+	sees := fmt.Sprintf("%d members are expected to form a cluster, but this one sees %s",
+		expect, strings.Join(ids, ", "))
 	if len(silent) > 0 || unresolved != nil {
 		c.sees.Store(nil) // keeps the other members from forming a cluster, too
 	} else {
@@ -511,7 +512,7 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 	switch {
 	case len(ids) > expect: // different subsets could each form a cluster
 		return fmt.Errorf("members %s all want to form a cluster with %d members: "+
-			"let %d of them set bootstrap_expect, and the others only retry_join",
+			`let %d of them set "bootstrap_expect", and the others only "retry_join"`,
 			strings.Join(ids, ", "), expect, expect)
 	case len(ids) < expect && len(seeds.diagnostics) == 0:
 		return nil // the usual wait for members that start a little later

@@ -90,7 +90,7 @@ func (c *discovery) checkFounder(ctx context.Context, id, addr string) (Status, 
 		return s, err
 	}
 	if _, err := c.identifyFounder(ctx, id, s.Address); err != nil {
-		return s, fmt.Errorf("member %s answers at %s, but check its setting advertise: %w", id, addr, err)
+		return s, fmt.Errorf(`member %s answers at %s, but check its "advertise" setting: %w`, id, addr, err)
 	}
 	return s, nil
 }
@@ -112,14 +112,14 @@ func (c *discovery) identifyFounder(ctx context.Context, id, addr string) (s Sta
 	case errors.Is(err, ErrHandshake), errors.Is(err, ErrRemoved):
 		// Something answers there, but it will never accept this member.
 		return s, wrongVoter(id, addr, "%v; name its cluster port, not its HTTP port, "+
-			"and give all voters the same cluster_name, cluster key and CA", err)
+			`and give all voters the same "cluster_name", cluster key and CA`, err)
 	case nobodyListens(err):
 		return s, fmt.Errorf("%w %s at %s: nobody listens there; start it, or correct the address",
 			ErrSilentVoter, id, addr)
 	case err != nil:
 		return s, fmt.Errorf("%w %s at %s: check that it runs, and that this is its cluster port (%v)", ErrSilentVoter, id, addr, err)
 	case s.ClusterName != c.cfg.ClusterName:
-		return s, wrongVoter(id, addr, "its cluster_name is %q, want %q; correct that setting or the address",
+		return s, wrongVoter(id, addr, `its "cluster_name" is %q, want %q; correct that setting or the address`,
 			s.ClusterName, c.cfg.ClusterName)
 	case s.Member != id:
 		return s, wrongVoter(id, addr, "the member there is %s; correct the ID or the address", s.Member)

@@ -196,7 +196,7 @@ func onlyCluster(members map[string]Status) (string, error) {
 		return ids[0], nil
 	}
 	return "", fmt.Errorf("several clusters answer: %s; "+
-		"correct retry_join, or choose one with `cluster join ADDR`: %w",
+		"correct \"retry_join\", or choose one with `cluster join ADDR`: %w",
 		strings.Join(where, ", "), ErrWrongCluster)
 }
 

@@ -62,7 +62,7 @@ func (c *requestHandler) checkAdvertisedAddress(ctx context.Context, id, addr st
 	defer done()
 	if _, err := RequestStatus.Call(ctx, c.cfg.Requests.At(addr, id), peer.None{}); err != nil {
 		return fmt.Errorf("member %s, address %s: %v; "+
-			"check the member's setting advertise, and that the leader can connect to it: %w",
+			`check the member's "advertise" setting, and that the leader can connect to it: %w`,
 			id, addr, err, ErrNotFound)
 	}
 	return nil
@@ -147,5 +147,5 @@ func nobodyListens(err error) bool {
 
 func takenError(id, addr string) error {
 	return fmt.Errorf("member %s already runs at %s; "+
-		"give this process a node_id and a data_dir of its own: %w", id, addr, ErrTaken)
+		`give this process its own "node_id" and "data_dir": %w`, id, addr, ErrTaken)
 }

@@ -38,7 +38,7 @@ func (c *leader) warnIfNoLeader(now time.Time) {
 	a.warnedAt = now
 	why := c.explainNoLeader(now.Sub(a.since))
 	a.why.Store(&why)
-	c.log.Warn("no leader for long",
+	c.log.Warn("no leader for a long time",
 		"member", c.cfg.Self.ID, "elapsed", now.Sub(a.since).Round(time.Second).String(), "why", why)
 }
 
@@ -56,7 +56,7 @@ func (c *leader) explainNoLeader(d time.Duration) string {
 	isForming := c.raft.LastIndex() == bootstrapIndex
 	if isForming && len(silent) == 0 && len(empty) > 0 { // see isConfirmedVoter
 		return fmt.Sprintf("%s, and no Raft log has reached %s. A new member does not vote while an address in its "+
-			"--join or retry_join gives no answer (such as an HTTP port) or belongs to another cluster; "+
+			`--join or "retry_join" does not answer (such as an HTTP port) or belongs to another cluster; `+
 			"correct that address, and restart the member", why, strings.Join(empty, ", "))
 	}
 	if len(silent) == 0 && len(empty) > 0 {
@@ -69,7 +69,7 @@ func (c *leader) explainNoLeader(d time.Duration) string {
 		return why + ", although all voters answer; the log of each one says why none is elected"
 	}
 	return fmt.Sprintf("%s, and it does not find the voters %s; start them. "+
-		"If they have new addresses, name a member that runs in retry_join. "+
+		`If they have new addresses, list a running member in "retry_join". `+
 		"If a majority of the voters is lost permanently, run: cluster operator recover",
 		why, strings.Join(silent, ", "))
 }

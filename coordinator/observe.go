@@ -88,7 +88,7 @@ func whyBackupsStop(p *membership.Placement, members []admin.MemberStatus, targe
 	if !isScheduled || len(unconfigured) == 0 {
 		return ""
 	}
-	return "backups stop while a member without backup.to is the leader; give the \"backup\" block of the others to " +
+	return `backups stop while a member without backup.to is the leader; copy the "backup" block of the others to ` +
 		plural.List(unconfigured, ", ")
 }
 

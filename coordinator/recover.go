@@ -302,7 +302,7 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 	// The operator has accepted the losses of one plan, and no others.
 	if plan.ID != q.Plan {
 		return membership.Recovery{}, refuseRecovery(membership.CodeStale, p.Version,
-			"other members answer than in the plan, or their logs have changed; look at a new plan")
+			"the members that answer differ from those in the plan, or their logs have changed; make a new plan")
 	}
 	p = membership.Recover(p, membership.Recovery{Lost: plan.Lost, At: time.Now().UnixMilli(), By: q.By, Why: q.Why})
 	// Start far above the old log, so that no lost voter can win an election or overwrite entries.
@@ -323,7 +323,7 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 	if i >= 0 && !hasVote(old, c.cfg.Self.ID) {
 		m, _ := p.Member(string(old[i].ID))
 		return membership.Recovery{}, refuseRecovery(membership.CodeInvalid, p.Version,
-			"member %s has no vote, so the others do not take a new log from it; "+
+			"member %s has no vote, so the others do not accept a new log from it; "+
 				"run this at member %s, with --http-addr %s",
 			c.cfg.Self.ID, m.ID, m.HTTP)
 	}
@@ -337,8 +337,8 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 			_, err = RequestRecover.Call(ctx, c.cfg.Requests.At(r.Address, r.Member), n)
 		}
 		if err != nil {
-			return membership.Recovery{}, fmt.Errorf("recover: member %s does not take the new log: %w; "+
-				"look at a new plan, and run this again", r.Member, err)
+			return membership.Recovery{}, fmt.Errorf("recover: member %s does not accept the new log: %w; "+
+				"make a new plan, and run this again", r.Member, err)
 		}
 	}
 	for !c.HasLeader() {
@@ -441,7 +441,7 @@ func (c *requestHandler) checkNotLeftOut(q idRequest) error {
 }
 
 func leftOutError(id string) error {
-	return fmt.Errorf("member %s: %w; rename the directory raft in its data_dir, keep everything else, "+
+	return fmt.Errorf(`member %s: %w; rename the "raft" directory in its "data_dir", keep everything else, `+
 		"and start the member again under the same id: it joins without a vote",
 		id, ErrFormedAgain)
 }

@@ -169,7 +169,7 @@ func TestRecover(t *testing.T) {
 		for _, id := range []string{"a", "b"} {
 			m := c.members[id]
 			c.eventually(id+" stops", func() bool { return m.Err() != nil })
-			if !errors.Is(m.Err(), ErrFormedAgain) || !strings.Contains(m.Err().Error(), "rename the directory raft") {
+			if !errors.Is(m.Err(), ErrFormedAgain) || !strings.Contains(m.Err().Error(), `rename the "raft" directory`) {
 				t.Errorf("%s stops because of: %v", id, m.Err())
 			}
 			m.close()

@@ -238,7 +238,7 @@ func (c *local) callRaft(ctx context.Context, f func() error) error {
 	}
 	if c.pendingCalls.Load() >= maxPendingCalls { // Raft is stuck, and each call holds goroutines
 		c.callsMu.Unlock()
-		return fmt.Errorf("%d calls wait for the log of member %s; check its disk if this lasts: %w",
+		return fmt.Errorf("%d calls wait for the log of member %s; check its disk if this persists: %w",
 			maxPendingCalls, c.cfg.Self.ID, ErrBusy)
 	}
 	c.pendingCalls.Add(1)

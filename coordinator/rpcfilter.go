@@ -15,7 +15,7 @@ import (
 // counts the bytes that a peer sends between two responses.
 const maxReceived = maxSnapshot + 1<<20
 
-var errTooLong = fmt.Errorf("a message of Raft has more than %d bytes", maxReceived)
+var errTooLong = fmt.Errorf("a Raft message exceeds %d bytes", maxReceived)
 
 // inboundConn is an incoming Raft connection. It limits each RPC to maxReceived bytes.
 type inboundConn struct {

@@ -28,7 +28,7 @@ const (
 func CheckSeed(text string) error {
 	if name, ok := strings.CutPrefix(text, srvName); ok {
 		if name == "" || strings.Contains(name, ":") {
-			return fmt.Errorf("%q is not srv:NAME; the port is in the records of the name", text)
+			return fmt.Errorf("%q is not srv:NAME; the port comes from the SRV records", text)
 		}
 		return nil
 	}

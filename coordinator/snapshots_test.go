@@ -238,7 +238,7 @@ func TestDamagedSnapshot(t *testing.T) {
 		refused := func(what string) {
 			t.Helper()
 			if _, err := raftstore.Open(dir, "a", hclog.NewNullLogger(), nil, nil); !errors.Is(err, ErrDamaged) ||
-				!strings.Contains(err.Error(), "newest sound snapshot") {
+				!strings.Contains(err.Error(), "newest intact snapshot") {
 				t.Errorf("%s: %v", what, err)
 			}
 		}

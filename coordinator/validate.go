@@ -176,7 +176,7 @@ func (c *rpcFilter) validateSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.R
 	hasMissedRecovery := mine.Recovered.Began() < p.Recovered.Began()
 	if hasMissedRecovery && p.Recovered.IsInLostLog(mine.Version) {
 		return fmt.Errorf("the log was formed again at version %d and lacks version %d, which member %s knows; "+
-			"stop it, rename the directory raft in its data_dir, and start it again: "+
+			`stop it, rename the "raft" directory in its "data_dir", and start it again: `+
 			"it archives its copies and fills from the others", p.Version, mine.Version, c.cfg.Self.ID)
 	}
 	// The leader may have resent a snapshot because the first transfer was slow. If that transfer

@@ -24,7 +24,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The log of {{ $labels.job }} has no leader"
+          summary: "The Raft log of {{ $labels.job }} has no leader"
           runbook: docs/operate/alerts.md#chainmailnoleader
       - alert: ChainmailMemberDown
         expr: max by (job) (chainmail_members_down) > 0
@@ -72,7 +72,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The change of members of {{ $labels.job }} has not come further for 30 minutes"
+          summary: "The change of members of {{ $labels.job }} has made no progress for 30 minutes"
           runbook: docs/operate/alerts.md#chainmailchangestuck
       - alert: ChainmailCallsFail
         expr: >-
@@ -174,7 +174,7 @@ groups:
         expr: max by (job) (chainmail_backup_damaged) > 0
         labels: {severity: warning}
         annotations:
-          summary: "a backup of {{ $labels.job }} was damaged or deleted"
+          summary: "A backup of {{ $labels.job }} was damaged or deleted"
           runbook: docs/operate/alerts.md#chainmailbackupdamaged
       - alert: ChainmailNoBackups
         expr: group by (job) (chainmail_raft_leader) unless group by (job) (chainmail_backup_interval_seconds)

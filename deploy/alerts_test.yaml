@@ -77,7 +77,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: chainmail}
             exp_annotations:
-              summary: "The log of chainmail has no leader"
+              summary: "The Raft log of chainmail has no leader"
               runbook: docs/operate/alerts.md#chainmailnoleader
   - interval: 1m
     input_series:
@@ -139,7 +139,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: chainmail}
             exp_annotations:
-              summary: "The change of members of chainmail has not come further for 30 minutes"
+              summary: "The change of members of chainmail has made no progress for 30 minutes"
               runbook: docs/operate/alerts.md#chainmailchangestuck
   - interval: 1m
     input_series:
@@ -394,7 +394,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: chainmail}
             exp_annotations:
-              summary: "a backup of chainmail was damaged or deleted"
+              summary: "A backup of chainmail was damaged or deleted"
               runbook: docs/operate/alerts.md#chainmailbackupdamaged
       - {alertname: ChainmailNoBackups, eval_time: 59m}
       - alertname: ChainmailNoBackups

@@ -121,7 +121,7 @@ func TestCommandLine(t *testing.T) {
 		{8, "+m4", []string{"change", "plan", "--add", d.ID, "--detailed-exitcode"}},
 		{0, "+m4", []string{"change", "plan", "--replace", "m1=m4"}},
 		{4, "no member zz has joined", []string{"change", "plan", "--add", "zz", "--timeout", "1s"}},
-		{2, "say what changes", []string{"change", "apply"}},
+		{2, "specify a change", []string{"change", "apply"}},
 		{7, "--accept replicas", []string{"change", "apply", "--remove", "m1"}},
 		{2, "--yes", []string{"change", "apply", "--remove", "m1", "--accept", "replicas"}},
 		{5, "stale", []string{"change", "apply", "--add", d.ID, "--expect-version", "1"}},

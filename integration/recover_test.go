@@ -103,7 +103,7 @@ func TestRecover(t *testing.T) {
 	c.must(back.Start())
 	if err := back.Wait(waitContext(t)); err == nil ||
 		!strings.Contains(err.Error(), "the log was formed again without this member") ||
-		!strings.Contains(err.Error(), "rename the directory raft") {
+		!strings.Contains(err.Error(), `rename the "raft" directory`) {
 		t.Errorf("a lost voter with its old log: %v", err)
 	}
 	c.must(os.Rename(filepath.Join(back.Data(), "raft"), filepath.Join(back.Data(), "raft.old")))

@@ -27,11 +27,11 @@ func actorsCmd(c *cli) *cobra.Command {
 }
 
 func actorsListCmd(c *cli) *cobra.Command {
-	cmd := newCommand("list TYPE", cobra.ExactArgs(1), "List the keys of a type, in their order")
+	cmd := newCommand("list TYPE", cobra.ExactArgs(1), "List the keys of a type, in sorted order")
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	prefix := cmd.Flags().String("prefix", "", "only keys with this prefix")
 	old := cmd.Flags().Bool("old", false, "only keys whose state has an earlier schema version of the type")
-	limit := cmd.Flags().Int("limit", 100, "largest number of keys; 0: all")
+	limit := cmd.Flags().Int("limit", 100, "maximum number of keys; 0: all")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *old || *limit == 0 { // one slow page must not waste the scan of a million keys
 			c.defaultTimeout(cmd, bulkTimeout)
@@ -201,7 +201,8 @@ func kvPutCmd(c *cli) *cobra.Command {
 				return err
 			}
 			if len(value) > kinds.MaxValue {
-				return fail(exitFailed, "spread the data over several keys", "the value has more than %d bytes", kinds.MaxValue)
+				return fail(exitFailed, "spread the data over several keys",
+					"the value exceeds %d bytes", kinds.MaxValue)
 			}
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) (err error) {

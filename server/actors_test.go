@@ -41,7 +41,7 @@ func TestExportAndImport(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code, _, msgs := to("kv", "import", file); code != exitUsage ||
-		!strings.Contains(msgs, "kv.json:2: either value or value_base64 is needed") || !strings.Contains(msgs, "correct the file") {
+		!strings.Contains(msgs, `kv.json:2: either "value" or "value_base64" is required`) || !strings.Contains(msgs, "correct the file") {
 		t.Errorf("code %d, %s", code, msgs)
 	}
 	if code, out, _ := to("kv", "get", "x"); code == exitOK {

@@ -290,7 +290,7 @@ func TestPermissionsAreReadAgain(t *testing.T) {
 	log.wait(t, "token file read again")
 	check(false, true)
 	grant("countr.*")
-	log.wait(t, `line of the token file has no effect.*ask countr.*it has the actor types .*counter`)
+	log.wait(t, `line of the token file has no effect.*ask countr.*its actor types are .*counter`)
 	check(false, false)
 }
 
@@ -510,7 +510,7 @@ func TestTransferLimitsAreReadAgain(t *testing.T) {
 		t.Fatal(out)
 	}
 	for _, x := range []struct{ rate, logged string }{
-		{"7MiB", "log_level=debug"}, {"fast", "configuration is not taken"},
+		{"7MiB", "log_level=debug"}, {"fast", "configuration is not applied"},
 	} {
 		text := fmt.Sprintf("log_level = \"debug\"\ntransfer {\n  rate_limit = %q\n}\n", x.rate)
 		if err := os.WriteFile(filepath.Join(dir, "more.hcl"), []byte(text), 0o600); err != nil {

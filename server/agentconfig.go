@@ -29,11 +29,12 @@ func (o *agentFlags) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.isDev, "dev", false, "run a cluster of one member, in memory, on loopback")
 	// Not --id, which would be read from CLUSTER_ID. Other software sets that variable, to the same
 	// value on all machines.
-	f.StringVar(&o.nodeID, "node-id", "", "`ID` of this member; overrides node_id")
-	f.StringVar(&o.dataDir, "data-dir", "", "`DIR` for this member's data; overrides data_dir")
+	f.StringVar(&o.nodeID, "node-id", "", "`ID` of this member; overrides \"node_id\"")
+	f.StringVar(&o.dataDir, "data-dir", "", "`DIR` for this member's data; overrides \"data_dir\"")
 	f.IntVar(&o.httpPort, "http-port", 0, "`PORT` of the HTTP API; overrides ports.http")
 	f.IntVar(&o.clusterPort, "cluster-port", 0, "`PORT` for other members and Go clients; overrides ports.cluster")
-	f.StringVar(&o.publicAddr, "public-addr", "", "`HOST:PORT` for the application's own routes; overrides public_addr")
+	f.StringVar(&o.publicAddr, "public-addr", "",
+		"`HOST:PORT` for the application's own routes; overrides \"public_addr\"")
 	f.StringSliceVar(&o.join, "join", nil,
 		"cluster port of another member, as `HOST:PORT`; may be repeated; overrides server.retry_join")
 }

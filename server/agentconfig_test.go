@@ -50,7 +50,7 @@ func TestAgentFlagMistakesNameTheFlag(t *testing.T) {
 		{n1 + " --data-dir ../config.hcl.example/d", exitFailed, "can write to with --data-dir"},
 		{n1 + " --node-id a/b", exitUsage, "--node-id=a/b"},
 		{n1 + " --http-port 70000", exitUsage, "--http-port=70000"},
-		{n1 + " --http-port 7 --cluster-port 7", exitUsage, "need to differ"},
+		{n1 + " --http-port 7 --cluster-port 7", exitUsage, "must differ"},
 		{n1 + " --join nowhere --join 127.0.0.1:1", exitUsage, "--join=[nowhere,127.0.0.1:1]"},
 		{n1 + " --join 192.0.2.1:8621", exitUsage, "need certificates"},
 		{n1 + " --node-id=", exitUsage, "--node-id is empty"},

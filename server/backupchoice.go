@@ -46,7 +46,7 @@ func (c *cli) openSnapshot(cmd *cobra.Command, arg string) (s *backup.Snapshot, 
 	}
 	switch {
 	case arg == stdio && asOf != "":
-		return nil, usage("--as-of chooses among the backups of a destination, but - is no directory")
+		return nil, usage(`--as-of chooses among the backups of a destination, but "-" is not a directory`)
 	case arg == stdio:
 		s, err = backup.Read(c.stdin.Reader)
 	default:
@@ -58,10 +58,11 @@ func (c *cli) openSnapshot(cmd *cobra.Command, arg string) (s *backup.Snapshot, 
 		return nil, explainOpenError(arg, err)
 	}
 	if s.Backup.Number != 0 {
-		c.say("using %s, which has all writes from before %s", s.Path, s.Backup.Began.Format(time.RFC3339))
+		c.say("using %s, which contains all writes from before %s", s.Path, s.Backup.Began.Format(time.RFC3339))
 	}
 	if _, err := textio.ParseDuration(asOf); err == nil {
-		c.say("if you repeat the command, name that file in place of the destination, because --as-of %s moves on", asOf)
+		c.say("if you repeat the command, name that file in place of the destination, "+
+			"because --as-of %s is relative to the current time", asOf)
 	}
 	return s, nil
 }
@@ -76,7 +77,7 @@ func explainOpenError(arg string, err error) error {
 		hint = "name one of these in place of the destination; see: cluster snapshot list DESTINATION"
 	case errors.Is(err, backup.ErrLocation): // it has its own remedy
 	case errors.Is(err, backup.ErrNoBackups):
-		hint = "name the destination that the members have in backup.to"
+		hint = "name the destination that the members set in backup.to"
 	case errors.Is(err, backup.ErrOneFile):
 		hint = "leave out --as-of, or name the destination"
 	case errors.Is(err, backup.ErrFuture):

@@ -82,7 +82,7 @@ func TestRestoreAsOf(t *testing.T) {
 		s.expect("snapshot restore --as-of 2000-01-01T10:00:00 "+dir, exitUsage, "with its zone")
 		s.expect("snapshot restore --as-of= "+dir, exitUsage, "--as-of") // an unset variable must not mean the newest
 		s.expect("snapshot save s3://bucket/a.snap", exitUsage, "only files")
-		s.expect("snapshot restore --as-of 1h monday.snap", exitUsage, "no directory")
+		s.expect("snapshot restore --as-of 1h monday.snap", exitUsage, "not a directory")
 		s.expect("snapshot list "+t.TempDir(), exitUsage, "no scheduled backups")
 		s.Stop(0)
 
@@ -269,7 +269,7 @@ func TestBackupsGoOnAfterAnInterruptedRestore(t *testing.T) {
 		s.awaitBackup()
 		s.do("cluster counter add c 1")
 
-		s.expect("snapshot restore "+dir+" kv", exitUsage, "may have half", "-restoring.snap", "before the restore is "+good)
+		s.expect("snapshot restore "+dir+" kv", exitUsage, "may contain part", "-restoring.snap", "before the restore is "+good)
 		s.expect("snapshot restore --overwrite --yes --as-of 0s "+dir+" counter c", exitOK, "1 key restored")
 		s.expect("snapshot verify --as-of 0s "+dir, exitFailed, "during a restore")
 		s.expect("counter get c", exitOK, "7")

@@ -150,7 +150,7 @@ func TestBootstrapWritesNothingAfterMistake(t *testing.T) {
 			{"n1=n1:1,n2=alias-n1:1", exitFailed, "n2 at alias-n1:1", "the member there is n1"},
 			{"n1=n1:1,n2=twin:1", exitFailed, "n2 at twin:1", "the member there is n1"},
 			{"n1=n1:1,n2=n2:1,n2=n3:1", exitUsage, "n2=n3:1", "named twice"},
-			{"n1=n1:1,name=name:1", exitFailed, "name at name:1", `cluster_name is "other"`},
+			{"n1=n1:1,name=name:1", exitFailed, "name at name:1", `"cluster_name" is "other"`},
 			{"n1=n1:1,key=key:1", exitFailed, "key at key:1", "cluster_key_file"},
 			{"n1=n1:1,tls=tls:1", exitFailed, "tls at tls:1", "uses TLS"},
 			{"n1=n1:1,n2=ssh:1", exitFailed, "n2 at ssh:1", "name its cluster port"},

@@ -224,7 +224,8 @@ func (c *cli) withWalk(f func(ctx context.Context, cl *api.Client, args []string
 // agent.
 func (c *cli) askOne(cmd *cobra.Command, f func(ctx context.Context, cl *api.Client) error) error {
 	if len(c.addrs) != 1 {
-		return usage("%s acts on one agent, but --http-addr (or CLUSTER_HTTP_ADDR) has %d addresses: name only that agent",
+		return usage("%s acts on one agent, but --http-addr (or CLUSTER_HTTP_ADDR) lists %d addresses: "+
+			"name only that agent",
 			cmd.Name(), len(c.addrs))
 	}
 	return c.ask(cmd.Context(), f)

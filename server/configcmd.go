@@ -53,7 +53,7 @@ func configShowCmd(c *cli) *cobra.Command {
 }
 
 func configExampleCmd(c *cli) *cobra.Command {
-	cmd := newCommand("example", cobra.NoArgs, "Print every key with its default")
+	cmd := newCommand("example", cobra.NoArgs, "Print every setting with its default")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		_, err := fmt.Fprint(c.stdout, config.Example(config.Default()))
 		return err

@@ -29,19 +29,19 @@ func TestInputAsPeopleTypeIt(t *testing.T) {
 			{"", "kv export --output -", exitOK, `{"key":"7","value":"{\"id\":\"7\",\"name\":\"Köln\"}"}` + "\n1 key"},
 			{"\ufeff{\"value\":\"ä\"}\r\n", "actors ask kv k put -", exitOK, "stamp"},
 			{"", "kv get k", exitOK, "ä"},
-			{strings.Repeat("v", 1<<20+1), "kv put k -", exitFailed, "the value has more than"},
+			{strings.Repeat("v", 1<<20+1), "kv put k -", exitFailed, "the value exceeds"},
 			{"\xff\xfe{\x00}\x00", "change apply - --yes", exitUsage, "changes nothing"},
 			{"", "kv put k v --ttl 7d", exitOK, ""},
 			{"", "kv put k v --ttl=-1s", exitUsage, "not negative"},
 			{"", "counter add c --idempotency-key=", exitUsage, "--idempotency-key is empty"},
 			{"", "snapshot save f --type=", exitUsage, "--type is empty"},
-			{"", "change plan --members m1,,m3", exitUsage, "--members has an empty item"},
+			{"", "change plan --members m1,,m3", exitUsage, "--members contains an empty item"},
 			{"", "tls ca --dir=~/certs", exitUsage, "has not expanded"},
 			{"", "token - read", exitUsage, "name a file"},
 			{"", "kv export --prefix=", exitOK, "2 keys"},
 			{"", "kv export --output values.csv", exitOK, "values.csv gets JSON Lines"},
 			{`{"key":"c","schema":0,"state":{"sum":1}}`, "actors import counter -", exitOK, "1 row"},
-			{`{"key":"c","schema":1,"state":{"sum":1}}`, "actors import counter -", exitUsage, "the schema 0"},
+			{`{"key":"c","schema":1,"state":{"sum":1}}`, "actors import counter -", exitUsage, `a "schema" of 0`},
 		} {
 			if code, out, msgs := s.pipe(x.stdin, x.line); code != x.code || !strings.Contains(out+msgs, x.says) {
 				t.Errorf("%s: got code %d, want %d and %q:\n%s%s", x.line, code, x.code, x.says, out, msgs)

@@ -73,7 +73,7 @@ func checkFlags(cmd *cobra.Command) (err error) {
 		case strings.Join(items, "") == "":
 			err = usage("--%s is empty; give it a value, or leave it out", f.Name)
 		case slices.Contains(items, ""):
-			err = usage("--%s has an empty item: %s", f.Name, strings.Join(items, ","))
+			err = usage("--%s contains an empty item: %s", f.Name, strings.Join(items, ","))
 		case strings.HasSuffix(f.Name, "dir") && strings.HasPrefix(items[0], "~"): // it would be created
 			err = usage("--%s is %s, which the shell has not expanded; write the whole path", f.Name, items[0])
 		}

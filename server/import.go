@@ -45,7 +45,7 @@ func actorsImportCmd(c *cli) *cobra.Command {
 	cmd := newCommand("import TYPE FILE", cobra.ExactArgs(2), "Store the states in a file of JSON Lines or CSV")
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	isCSV := cmd.Flags().Bool("csv", false, "the file is CSV; implied by --key, and by a name that ends with .csv")
-	key := cmd.Flags().String("key", "", "the column with the keys, unless it is _key")
+	key := cmd.Flags().String("key", "", `the column with the keys, unless it is "_key"`)
 	overwrite := cmd.Flags().Bool("overwrite", false, "also replace the keys that exist")
 	dryRun := cmd.Flags().Bool("dry-run", false, "only check the file")
 	c.addTimeoutFlag(cmd, transfer.BatchTimeout)
@@ -71,7 +71,7 @@ func actorsImportCmd(c *cli) *cobra.Command {
 func kvImportCmd(c *cli) *cobra.Command {
 	cmd := newCommand("import FILE", cobra.ExactArgs(1),
 		"Store what kv export has written; or, with --key, each row of a CSV file as a JSON object")
-	key := cmd.Flags().String("key", "", "the file is CSV, and this column has the keys")
+	key := cmd.Flags().String("key", "", "the file is CSV, and this column contains the keys")
 	c.addTimeoutFlag(cmd, transfer.BatchTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.importFile(cmd.Context(), transfer.Import{Type: kinds.KV}, args[0], *key, rows.Input.Values)
@@ -111,7 +111,7 @@ func (c *cli) importFile(ctx context.Context, x transfer.Import, path, key strin
 		case err != nil:
 			return c.importError(err)
 		case x.DryRun:
-			c.say("%s has no error; nothing was stored", name)
+			c.say("%s contains no errors; nothing was stored", name)
 			return nil
 		}
 		return c.printImported(total, time.Since(began))

@@ -249,10 +249,10 @@ func TestFileWithAnErrorStoresNoState(t *testing.T) {
 			`{"key":"b","state":{"age":1}}`:                                `f:2: type patron has no field "age"`,
 			`{"key":"b","Age":1}`:                                          `f:2: unknown field "Age"`,
 			`{"key":"b"}`:                                                  `f:2: the line has neither "state"`,
-			`{"key":"b","state":[]}`:                                       "f:2: state must be an object",
+			`{"key":"b","state":[]}`:                                       `f:2: "state" must be an object`,
 			`{"key":"b","schema":1,"state":{}}`:                            "f:2: it has schema version 1",
-			`{"key":"b","state":{},"first":{"Age":1}}`:                     `f:2: first names "Age"`,
-			`{"key":"b","state":{},"raw":{"@token":"AAEB"}}`:               "f:2: raw has no valid pages",
+			`{"key":"b","state":{},"first":{"Age":1}}`:                     `f:2: "first" names "Age"`,
+			`{"key":"b","state":{},"raw":{"@token":"AAEB"}}`:               `f:2: "raw" contains no valid pages`,
 			`{"key":"b","state":{},"raw":{"Hash":"AAH/"}}`:                 `cannot decode page "Hash"`,
 			`{"key":"a","state":{}}`:                                       `f:2: key "a" is already in line 1`,
 			`{"key":"b","state":{"Mail":"a"}}`:                             "f:2: line 1 has the same value in the unique index mail",
@@ -270,7 +270,7 @@ func TestFileWithAnErrorStoresNoState(t *testing.T) {
 		s.expect("actors import patron "+s.file("f", announcing+entry+"1}}", announcing+entry+"2}}"), exitUsage,
 			`f:3: key "b" is already in line 1`)
 		s.expect("actors import patron --key id "+s.file("f", "id,age", "a,1", "b,300", "c,-300"), exitUsage, "f:3: field Age", "f:4: field Age")
-		s.expect("actors import patron --dry-run "+s.file("f", good), exitOK, "has no error")
+		s.expect("actors import patron --dry-run "+s.file("f", good), exitOK, "contains no errors")
 		s.expect("actors import patron "+s.file("f", `{"key":"old","state":{"Mail":"b"}}`), exitOK, "0 rows", "1 key exists")
 		if got := s.export("patron"); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)

@@ -20,7 +20,7 @@ func indexCmd(c *cli) *cobra.Command {
 }
 
 func indexStatusCmd(c *cli) *cobra.Command {
-	cmd := newCommand("status", cobra.NoArgs, "List the indexes, and how many copies of keys they have")
+	cmd := newCommand("status", cobra.NoArgs, "List the indexes, and how many copies of keys they cover")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
 		all, err := api.ListIndexes.Call(ctx, cl, nil)
 		return c.printResult(all, err, func(w io.Writer) {
@@ -42,7 +42,8 @@ func indexState(x admin.IndexStatus) (text string) {
 		text = fmt.Sprintf("building, %d %%", 100*x.Indexed/(x.Indexed+x.Unindexed))
 	}
 	if len(x.Excluded) > 0 {
-		text += "; no keys run on " + strings.Join(x.Excluded, ", ") + ", whose program lacks it or finds other values"
+		text += "; no keys run on " + strings.Join(x.Excluded, ", ") +
+			", whose program lacks it or computes different values"
 	}
 	if x.Failed > 0 {
 		text += "; " + plural.Of(x.Failed, "copy has", "copies have") + " failed"
@@ -51,7 +52,7 @@ func indexState(x admin.IndexStatus) (text string) {
 		text += "; " + oneLine(x.Problem)
 	}
 	if len(x.Silent) > 0 {
-		text += "; not counted, because silent or full: " + strings.Join(x.Silent, ", ")
+		text += "; not counted, because they do not answer or their disks are full: " + strings.Join(x.Silent, ", ")
 	}
 	return text
 }
@@ -63,7 +64,7 @@ func indexFindCmd(c *cli) *cobra.Command {
 	cmd.Flags().String("to", "", "without VALUE: the highest value")
 	backward := cmd.Flags().Bool("backward", false, "begin with the highest value")
 	count := cmd.Flags().Bool("count", false, "print only the number of hits")
-	limit := cmd.Flags().Int("limit", 100, "largest number of hits; 0: all")
+	limit := cmd.Flags().Int("limit", 100, "maximum number of hits; 0: all")
 	cmd.RunE = c.withWalk(func(ctx context.Context, cl *api.Client, args []string) error {
 		q := url.Values{"value": args[2:], "backward": {fmt.Sprint(*backward)}}
 		for _, name := range []string{"from", "to"} {

@@ -21,7 +21,7 @@ func actorsLogCmd(c *cli) *cobra.Command {
 	flags := cmd.Flags()
 	flags.String("field", "", "the log, if the type has several")
 	flags.String("after", "", "begin after the entry with this cursor")
-	flags.Uint64("last", 0, "begin with so many of the latest entries, not with the oldest")
+	flags.Uint64("last", 0, "begin this many entries before the end, instead of at the oldest")
 	flags.Bool("backward", false, "print the latest entry first")
 	flags.String("before", "", "print the entries before the one with this cursor, the latest first")
 	follows := flags.Bool("follow", false, "then wait for new entries")
@@ -36,7 +36,7 @@ func actorsLogCmd(c *cli) *cobra.Command {
 		isBackward := query.Get("backward") == "true" || query.Has("before")
 		switch {
 		case isBackward && (*follows || query.Has("after") || query.Has("last")):
-			return usage("--follow, --after and --last read forwards; leave them out, or else --backward and --before")
+			return usage("--follow, --after and --last cannot be combined with --backward or --before")
 		case *follows:
 			query.Del("backward")
 			return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {

@@ -87,7 +87,7 @@ func TestLogCommand(t *testing.T) {
 		{posts + "--after " + foreign, exitFailed, "read the log again"},
 		{posts + "--follow --after " + foreign, exitFailed, "read the log again"},
 		{posts + "--follow --after 17", exitFailed, "is not a cursor"},
-		{posts + "--follow --backward", exitUsage, "read forwards"},
+		{posts + "--follow --backward", exitUsage, "cannot be combined"},
 		{posts + "--token speaker", exitFailed, "forbidden"},
 		{posts + "--token speaker --follow", exitFailed, "forbidden"},
 		{"log room a/b --field Posts", exitOK, `^$`},

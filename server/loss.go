@@ -18,7 +18,8 @@ import (
 )
 
 func operatorCmd(c *cli) *cobra.Command {
-	return newGroup("operator", "Decisions that only a person can make", declareLostCmd(c), recoverCmd(c))
+	return newGroup("operator", "Recover from the permanent loss of copies or of the Raft quorum",
+		declareLostCmd(c), recoverCmd(c))
 }
 
 func declareLostCmd(c *cli) *cobra.Command {

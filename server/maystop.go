@@ -19,7 +19,8 @@ import (
 
 func mayStopCmd(c *cli) *cobra.Command {
 	cmd := newCommand("may-stop [ID...]", cobra.ArbitraryArgs, "Wait until members can stop without making keys or Raft unavailable")
-	cmd.Long = cmd.Short + ".\n\nThe default is the asked member. Run this before each step of a rolling update."
+	cmd.Long = cmd.Short +
+		".\n\nThe default is the member at --http-addr. Run this before each step of a rolling update."
 	zone := cmd.Flags().String("zone", "", "all members of this zone, together")
 	delay := cmd.Flags().Duration("delay", 0, "wait this long first, for load balancers to drop the member; counts toward --timeout")
 	c.addTimeoutFlag(cmd, readyTimeout)

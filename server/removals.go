@@ -23,6 +23,6 @@ func removalsCmd(c *cli) *cobra.Command {
 	return newGroup("removals", "Control whether the leader removes members that stay down",
 		action("suspend", "Keep members on the ring however long they are down", api.SuspendRemovals,
 			"automatic removals are suspended; after the maintenance: cluster removals resume"),
-		action("resume", "Remove members again that are down for longer than remove_down_after", api.ResumeRemovals,
+		action("resume", `Remove members again that are down for longer than "remove_down_after"`, api.ResumeRemovals,
 			"automatic removals are resumed"))
 }

@@ -29,12 +29,13 @@ func snapshotRestoreCmd(c *cli) *cobra.Command {
 	cmd := newCommand("restore FILE|DESTINATION [TYPE [KEY]]", cobra.RangeArgs(1, 3),
 		"Bring back all keys of a snapshot, or those of one type, or one key")
 	cmd.Long = "Bring back all keys of a snapshot, or those of one type, or one key. A restore merges: keys that were created after\n" +
-		"the snapshot stay. Without --overwrite, so do keys that have another state now. The command then names them,\n" +
+		"the snapshot stay. Without --overwrite, so do keys that have a different state now. " +
+		"The command then names them,\n" +
 		"and exits with 5. Meanwhile, the restored keys get no durable messages and no calls with an idempotency key.\n" +
 		"Saved messages and runs go on by themselves only if a whole snapshot is restored into a new cluster.\n" +
 		"DESTINATION is the directory or the s3://BUCKET/PREFIX of scheduled backups."
 	o := restore.Options{Progress: c.restoreProgress}
-	cmd.Flags().BoolVar(&o.Overwrite, "overwrite", false, "also replace the state of keys that have another one now")
+	cmd.Flags().BoolVar(&o.Overwrite, "overwrite", false, "also replace the state of keys whose state differs now")
 	cmd.Flags().BoolVar(&o.DryRun, "plan", false, "dry run: name the keys that would be replaced or kept, without changing anything")
 	c.addYesFlag(cmd)
 	addAsOfFlag(cmd)
@@ -193,7 +194,7 @@ func restoreError(err error, file string, r restore.Result, o restore.Options) e
 		return badSnapshot(err)
 	case errors.Is(err, restore.ErrNotInSnapshot):
 		return fail(exitUsage, "check the name; a key that was deleted is only in earlier snapshots",
-			"%s does not have %s", file, strings.TrimSuffix(o.Type+"/"+o.Key, "/"))
+			"%s does not contain %s", file, strings.TrimSuffix(o.Type+"/"+o.Key, "/"))
 	}
 	return api.RestoreProblem(err)
 }
@@ -225,7 +226,8 @@ func (c *cli) warnOfUniqueIndexes(ctx context.Context, cl *api.Client, typ strin
 	defer cancel()
 	isAffected := func(x admin.IndexStatus) bool { return x.Unique && (typ == "" || x.Type == typ) }
 	if all, _ := api.ListIndexes.Call(ctx, cl, nil); slices.ContainsFunc(all, isAffected) {
-		c.say("unique indexes are rebuilt from the keys, and two keys may share a value until they are ready; see cluster index status")
+		c.say("unique indexes are rebuilt from the keys, and two keys may share a value until they are ready; see: " +
+			"cluster index status")
 	}
 }
 

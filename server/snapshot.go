@@ -60,7 +60,7 @@ func saveError(err error, o save.Options) error {
 	case errors.Is(err, save.ErrOptions):
 		return usage("%v", err)
 	case errors.Is(err, save.ErrNoBase):
-		return fail(exitUsage, "name a snapshot that verify accepts", "%w", err)
+		return fail(exitUsage, "name a snapshot that `cluster snapshot verify` accepts", "%w", err)
 	case errors.Is(err, snapshot.ErrBaseVersion):
 		return fail(exitUsage, "save a full snapshot, without --since", "%w", err)
 	case errors.As(err, new(*restore.ReadError)):

@@ -40,7 +40,7 @@ func TestSnapshotCommands(t *testing.T) {
 	step(from, exitUsage, "cannot be replaced", "snapshot", "save", full, "--since", more)
 	step(from, exitOK, "kv       2", "snapshot", "verify", more)
 
-	step(to, exitUsage, "does not have kv/none", "snapshot", "restore", full, "kv", "none")
+	step(to, exitUsage, "does not contain kv/none", "snapshot", "restore", full, "kv", "none")
 	step(to, exitOK, "1 key restored", "snapshot", "restore", full, "kv", "a")
 	step(to, exitOK, "1", "kv", "get", "a")
 	step(to, exitOK, "3 keys restored", "snapshot", "restore", more)

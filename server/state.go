@@ -18,10 +18,10 @@ func actorsGetCmd(c *cli) *cobra.Command {
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	field := cmd.Flags().String("field", "", "only this field")
 	after := cmd.Flags().String("after", "", "with --field: the cursor that the previous page has printed")
-	limit := cmd.Flags().Int("limit", 100, "largest number of entries of each container, up to 1000")
+	limit := cmd.Flags().Int("limit", 100, "maximum number of entries of each container, up to 1000")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		if *limit < 1 {
-			return usage("--limit is %d; a page has 1 to 1000 entries", *limit)
+			return usage("--limit is %d; it must be 1 to 1000", *limit)
 		}
 		q := url.Values{"field": {*field}, "after": {*after}, "limit": {strconv.Itoa(*limit)}}
 		state, err := api.GetState.At(args...).Query(q).Call(ctx, cl, nil)

@@ -79,7 +79,7 @@ func TestActorsGetShowsContainersPageByPage(t *testing.T) {
 			}
 		}
 		ofMenu := regexp.MustCompile(`--after=\S+`).FindString(s.words("actors get shop a --field Menu --limit 1"))
-		s.expect("actors get shop a --field Floors "+ofMenu, exitFailed, "no cursor of the field Floors")
+		s.expect("actors get shop a --field Floors "+ofMenu, exitFailed, `invalid "after" cursor for field Floors`)
 		s.expect("kv put \xfe v", exitOK)
 		s.expect("actors list kv", exitOK, `\xfe`)
 		s.expect("actors get shop a --field Secret", exitFailed, "has no field")

@@ -99,7 +99,7 @@ func TestApplyMembersWaitsAndCanBeRepeated(t *testing.T) {
 
 func TestAddressesForClientsAreNoTarget(t *testing.T) {
 	t.Setenv("CLUSTER_MEMBERS", "127.0.0.1:8621")
-	if code, out := ask(t, "change", "apply"); code != exitUsage || !strings.Contains(out, "say what changes") {
+	if code, out := ask(t, "change", "apply"); code != exitUsage || !strings.Contains(out, "specify a change") {
 		t.Errorf("got exit code %d and %s, want a request to say what changes", code, out)
 	}
 }

@@ -115,7 +115,8 @@ func tlsCertCmd(c *cli) *cobra.Command {
 	f.StringSliceVar(&join, "join", nil, "cluster ports of other members, as HOST:PORT, for server.retry_join")
 	f.StringVar(&caDir, "ca-dir", ".", caDirHelp)
 	f.IntVar(&days, "days", int(certs.CertLifetime/day), certDaysHelp)
-	f.BoolVar(&r.Overwrite, "overwrite", false, "replace ID.pem and ID-key.pem if they exist; while a member uses them, prefer renew")
+	f.BoolVar(&r.Overwrite, "overwrite", false,
+		`replace ID.pem and ID-key.pem if they exist; while a member uses them, prefer "cluster tls renew"`)
 	cmd.MarkFlagsMutuallyExclusive("install", "config")
 	cmd.MarkFlagsMutuallyExclusive("install", "dir")
 	cmd.MarkFlagsMutuallyExclusive("install", "overwrite")

@@ -54,7 +54,8 @@ func (c *cli) currentToken() (string, error) {
 		// $(cat FILE) keeps the byte order mark and the CR of a file from Windows.
 		token := strings.TrimSpace(strings.TrimPrefix(c.token, "\ufeff"))
 		if strings.ContainsFunc(token, unicode.IsControl) {
-			return "", usage("the token has a line break or another control character; check --token or CLUSTER_TOKEN")
+			return "", usage("the token contains a line break or another control character; " +
+				"check --token or CLUSTER_TOKEN")
 		}
 		return token, nil
 	}

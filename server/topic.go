@@ -96,8 +96,10 @@ func topicPublishCmd(c *cli) *cobra.Command {
 
 func topicReadCmd(c *cli) *cobra.Command {
 	cmd := newCommand("read TOPIC", cobra.ExactArgs(1), "Print the events of a topic, and wait for new ones")
-	from := cmd.Flags().String("from", "", "oldest (the default), end, or the offsets of some partitions, as in 0:17,1:4")
-	isBackward := cmd.Flags().Bool("backward", false, "print the events before --from, which defaults to end, and then stop")
+	from := cmd.Flags().String("from", "",
+		`"oldest" (the default), "end", or the offsets of some partitions, as in 0:17,1:4`)
+	isBackward := cmd.Flags().Bool("backward", false,
+		`print the events before --from, which defaults to "end", and then stop`)
 	limit := cmd.Flags().Int("limit", 0, "stop after this many events; 0: never")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
@@ -112,7 +114,8 @@ func topicReadCmd(c *cli) *cobra.Command {
 
 func topicSubscribeCmd(c *cli) *cobra.Command {
 	cmd := newCommand("subscribe TOPIC TYPE KEY", cobra.ExactArgs(3), "Subscribe an actor to a topic, or retry its failing event")
-	at := cmd.Flags().String("at", "", "continue at oldest, end, or offsets such as 0:17,1:4; this skips or repeats events")
+	at := cmd.Flags().String("at", "",
+		`continue at "oldest", "end", or offsets such as 0:17,1:4; this skips or repeats events`)
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		q := api.Subscription{Subscriber: topic.Subscriber{Type: args[1], Key: args[2]}, Offsets: *at}
 		_, err := api.Subscribe.At(args[0]).Call(ctx, cl, q)

@@ -48,7 +48,7 @@ func (c *cli) printContent(x *content, aboutBase string) error {
 }
 
 func snapshotVerifyCmd(c *cli) *cobra.Command {
-	cmd := newCommand("verify FILE|DESTINATION", cobra.ExactArgs(1), "Read a whole snapshot and show what it has")
+	cmd := newCommand("verify FILE|DESTINATION", cobra.ExactArgs(1), "Read a whole snapshot and show what it contains")
 	addAsOfFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		in, err := c.openSnapshot(cmd, args[0])

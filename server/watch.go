@@ -15,7 +15,7 @@ func watchKeyCmd(c *cli) *cobra.Command {
 	cmd := newCommand("watch TYPE [KEY]", cobra.RangeArgs(1, 2),
 		"Follow the current state of a key, or of all keys with a prefix")
 	cmd.ValidArgsFunction = c.complete(typeArg)
-	prefix := cmd.Flags().String("prefix", "", "follow all keys that begin with this")
+	prefix := cmd.Flags().String("prefix", "", "follow all keys with this prefix")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		many := cmd.Flags().Changed("prefix")
 		if many == (len(args) == 2) {

@@ -21,7 +21,7 @@ import (
 func workflowCmd(c *cli) *cobra.Command {
 	return newGroup("workflow", "Start, inspect and control the runs of workflows",
 		workflowStartCmd(c), addCallFlags(workflowSignalCmd(c), false), workflowAwaitCmd(c), workflowListCmd(c), workflowShowCmd(c),
-		workflowControlCmd(c, "cancel", "Ask a run to stop and to compensate its steps; await waits for that"),
+		workflowControlCmd(c, "cancel", `Ask a run to stop and to compensate its steps; "await" waits for that`),
 		workflowControlCmd(c, "terminate", "End a run at once, without its compensations"),
 		workflowResumeCmd(c), workflowSkipCmd(c))
 }
@@ -63,7 +63,7 @@ func (c *cli) printRunStatus(run *workflow.Info, err error) error {
 func workflowStartCmd(c *cli) *cobra.Command {
 	cmd := newCommand("start WORKFLOW ID [JSON]", cobra.RangeArgs(2, 3), "Start a run with an input, unless its ID exists")
 	cmd.ValidArgsFunction = c.complete(typeArg)
-	wait := cmd.Flags().Bool("wait", false, "wait for the end of the run, as await does")
+	wait := cmd.Flags().Bool("wait", false, `wait for the end of the run, as "await" does`)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var run workflow.Info
 		err := c.askRun(cmd.Context(), args, "start", args[2:], &run)
@@ -171,7 +171,8 @@ func pollRun[T any](c *cli, cmd *cobra.Command, args []string, method string, me
 		return err
 	})
 	if err != nil && time.Since(began) >= c.timeout {
-		return nil, fail(exitGaveUp, showCommand(args), "the run has given no %s within %s; it continues", method, c.timeout)
+		return nil, fail(exitGaveUp, showCommand(args), "the run has returned no %s within %s; it continues",
+			method, c.timeout)
 	}
 	return answer, withRunHint(args, err)
 }
@@ -219,7 +220,7 @@ func workflowListCmd(c *cli) *cobra.Command {
 	status := cmd.Flags().String("status", "", "only runs with these statuses, separated by commas: "+strings.Join(api.RunStatuses, ", "))
 	prefix := cmd.Flags().String("prefix", "", "only IDs with this prefix; implies --by-id")
 	byID := cmd.Flags().Bool("by-id", false, "sort by ID, which needs no index")
-	limit := cmd.Flags().Int("limit", 100, "largest number of runs; 0: all")
+	limit := cmd.Flags().Int("limit", 100, "maximum number of runs; 0: all")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		runs := []api.Run{}
 		err := c.eachRun(cmd, url.Values{"workflow": args, "status": {*status}, "prefix": {*prefix}, "by_id": {fmt.Sprint(*byID)}},

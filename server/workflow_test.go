@@ -54,7 +54,7 @@ func TestWorkflowCommands(t *testing.T) {
 		{"show order nobody", exitFailed, "no run with this ID"},
 		{"list --status paused", exitOK, "order     zero  paused"},
 		{"list --status succeeded --limit 0", exitOK, "1199"},
-		{"list --status sleeping", exitFailed, "none of pending"},
+		{"list --status sleeping", exitFailed, "not one of pending"},
 		{"list kv", exitFailed, `no workflow "kv"`},
 		{"resume order --status paused", exitOK, "1 run was resumed"},
 		{"terminate order zero", exitOK, "terminated"},

@@ -274,7 +274,8 @@ func (p *partition) subscribe(q subscribeRequest) error {
 	offset := *cmp.Or(q.Offset, &p.Head.First)
 	switch err := p.bounds().check(offset); {
 	case q.Key == "" || len(q.Key) > maxSubscriberKey:
-		return protocol.Errorf(protocol.AppInvalid, "the key of a subscriber has 1 to %d bytes, not %d", maxSubscriberKey, len(q.Key))
+		return protocol.Errorf(protocol.AppInvalid, "the key of a subscriber must be 1 to %d bytes, not %d",
+			maxSubscriberKey, len(q.Key))
 	case !p.turn.KnowsMethod(q.Type, handlerPrefix+p.d.typ.Name):
 		return protocol.Errorf(protocol.AppInvalid,
 			"no member has a type %.64q that handles this topic; define that with topic.Handle", q.Type)
@@ -284,7 +285,7 @@ func (p *partition) subscribe(q subscribeRequest) error {
 	case err != nil:
 		return err
 	case exists && q.Offset != nil:
-		return protocol.Errorf(protocol.AppDuplicate, "%s has subscribed already; to move it, call seek", q.name())
+		return protocol.Errorf(protocol.AppDuplicate, `%s has subscribed already; to move it, call "seek"`, q.name())
 	case !exists:
 		p.notify(subscription{Subscriber: q.Subscriber, Offset: offset, Count: maxDeliveryEvents})
 	case s.IsPaused: // a new program may have fixed the handler
@@ -295,10 +296,10 @@ func (p *partition) subscribe(q subscribeRequest) error {
 
 func (p *partition) seek(q subscribeRequest) error {
 	if q.Offset == nil {
-		return protocol.Errorf(protocol.AppInvalid, "seek needs an offset")
+		return protocol.Errorf(protocol.AppInvalid, `"seek" needs an offset`)
 	}
 	if _, exists := p.Subscribers.Get(q.name()); !exists {
-		return protocol.Errorf(protocol.AppNotFound, "%.128q has not subscribed; call subscribe", q.name())
+		return protocol.Errorf(protocol.AppNotFound, `%.128q has not subscribed; call "subscribe"`, q.name())
 	}
 	if err := p.bounds().check(*q.Offset); err != nil {
 		return err

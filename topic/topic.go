@@ -131,7 +131,7 @@ func newTopic[T any](name string, o Options, decode decoder[T]) *Topic[T] {
 	}
 	d.typ.IsLarge = true
 	if o.Partitions < 0 || o.Partitions > maxPartitions || o.MaxBytes < 0 {
-		d.typ.Fail("Partitions is %d, and MaxBytes %d; neither may be negative, and %d partitions are the most",
+		d.typ.Fail("Partitions is %d, and MaxBytes %d; neither may be negative, and at most %d partitions are allowed",
 			o.Partitions, o.MaxBytes, maxPartitions)
 		d.Partitions = 1
 	}

@@ -214,7 +214,7 @@ func readHelloAfter(r io.Reader, head []byte) (hello, error) {
 	if string(head[:4]) == keyMagic {
 		readMore(r, head, len(keyMagic)+nonceLen-headLen) // closing with unread data could discard the refusal
 		return hello{}, fmt.Errorf("the dialer has a cluster key and the listener has none; "+
-			"give all members the same cluster_key_file: %w", ErrClusterKey)
+			`give all members the same "cluster_key_file": %w`, ErrClusterKey)
 	}
 	if err := httpError(head); err != nil {
 		return hello{}, err

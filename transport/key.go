@@ -76,7 +76,7 @@ func demandProof(conn net.Conn, keys [][]byte) error {
 }
 
 var errOtherKey = fmt.Errorf("the dialer and the listener have different cluster keys; "+
-	"give all members the same cluster_key_file and restart them: %w", ErrClusterKey)
+	`give all members the same "cluster_key_file" and restart them: %w`, ErrClusterKey)
 
 func nonce() []byte {
 	b := make([]byte, nonceLen)
@@ -112,7 +112,7 @@ func readChallenge(r io.Reader) ([]byte, error) {
 	if string(head[:len(keyMagic)]) != keyMagic {
 		h, err := readHelloAfter(r, head)
 		if err == nil {
-			err = fmt.Errorf("member %s has no cluster key, and this cluster needs one; set its cluster_key_file: %w",
+			err = fmt.Errorf(`member %s has no cluster key, and this cluster needs one; set its "cluster_key_file": %w`,
 				h.id.Member, ErrClusterKey)
 		}
 		return nil, err

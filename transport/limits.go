@@ -120,7 +120,7 @@ func (s *pendingConns) add(c net.Conn, from netip.Prefix, l Limits) error {
 			return ownAndOverdue || mayEvictOthers && s.from[x.from] == highest
 		})
 		if i < 0 {
-			return fmt.Errorf("%d connections have not said who they are, %d of them from %s; "+
+			return fmt.Errorf("%d connections have not identified themselves, %d of them from %s; "+
 				"at most %d and %d are allowed: %w", len(s.conns), count, from, l.Silent, maximum, ErrLimit)
 		}
 		evicted := s.conns[i].c

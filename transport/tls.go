@@ -185,7 +185,7 @@ func (t *TLS) check(c *x509.Certificate, role, id string) error {
 		case itsRole != role:
 			why = fmt.Sprintf("its role is %q, and a %s needs %q", itsRole, role, role)
 		default:
-			why = fmt.Sprintf("it is the one of %s %q", role, itsID)
+			why = fmt.Sprintf("it belongs to %s %q", role, itsID)
 		}
 	}
 	return fmt.Errorf("certificate of %s %q: %s: %w", role, id, why, ErrWrongMember)

@@ -162,7 +162,7 @@ func TestTLSRefuses(t *testing.T) {
 			func(id string) *tls.Certificate { return ca.issue("chainmail://prod/admin/" + id) }, ErrWrongMember},
 		{"unknown role", `its role is "root"`,
 			func(id string) *tls.Certificate { return ca.issue("chainmail://prod/root/" + id) }, ErrWrongMember},
-		{"another member", `the one of member "z"`, func(string) *tls.Certificate { return ca.issue(good + "z") }, ErrWrongMember},
+		{"another member", `belongs to member "z"`, func(string) *tls.Certificate { return ca.issue(good + "z") }, ErrWrongMember},
 		{"another cluster", `and this is cluster "prod"`,
 			func(id string) *tls.Certificate { return ca.issue("chainmail://test/member/" + id) }, ErrWrongMember},
 		{"another scheme", "https://prod",

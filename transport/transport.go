@@ -170,7 +170,7 @@ func (c *Config) validate() error {
 	}
 	for _, k := range c.ClusterKeys {
 		if len(k) < MinClusterKey {
-			return fmt.Errorf("transport: a cluster key has %d bytes, at least %d are needed", len(k), MinClusterKey)
+			return fmt.Errorf("transport: a cluster key is %d bytes, at least %d are needed", len(k), MinClusterKey)
 		}
 	}
 	return nil

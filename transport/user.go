@@ -17,7 +17,7 @@ func (h *handshake) checkUser() error {
 	}
 	err := localuser.Check(h.raw)
 	if errors.Is(err, localuser.ErrOtherUser) {
-		return fmt.Errorf("member %s: %w; run both as one user, or give both the same cluster_key_file "+
+		return fmt.Errorf(`member %s: %w; run both as one user, or give both the same "cluster_key_file" `+
 			"(in Go: ClusterKeys): %w", cfg.Identity().Member, err, ErrClusterKey)
 	}
 	return err

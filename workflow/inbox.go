@@ -164,7 +164,8 @@ func (s *state) closeAnswers() {
 func (s *state) findAnswer(m *signalMethods, r Receipt) (value string, isFinal bool, _ error) {
 	var id, number uint64
 	if _, err := fmt.Sscanf(r.ID, receiptFormat, &id, &number); err != nil {
-		return "", false, protocol.Errorf(protocol.AppInvalid, "%.64q is no receipt; send what the signal has returned", r.ID)
+		return "", false, protocol.Errorf(protocol.AppInvalid,
+			"%.64q is not a receipt; send the value that the signal returned", r.ID)
 	}
 	if signal, isStored := s.Signals.Get(signalKey(m.signal.Name(), number)); isStored && signal.ID == id {
 		if s.isEnding() {

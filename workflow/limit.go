@@ -113,7 +113,7 @@ func (l *Limit) Usage(ctx context.Context, a actor.Asker) (Usage, error) {
 
 func (l *Limit) apply(o *stepOptions) {
 	if l == nil || o.limit != nil {
-		o.mistake = "it may have one Limit, which must not be nil"
+		o.mistake = "it takes at most one Limit, which must not be nil"
 	}
 	o.limit = l
 }

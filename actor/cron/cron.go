@@ -128,7 +128,7 @@ func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 	// The caller's value counts too, because this member may not have the workflow.
 	j.StartsRun = j.StartsRun || t.StartsRun(j.Type, j.Method)
 	if j.StartsRun && j.Method != host.StartMethod {
-		return next, fmt.Errorf("%w: the method %s starts no run; remove starts_run", rpc.ErrRejected, j.Method)
+		return next, fmt.Errorf(`%w: method %s does not start a run; remove "starts_run"`, rpc.ErrRejected, j.Method)
 	}
 	// An invalid message is refused now. Otherwise each tick would fail, and no caller would know.
 	c, err := j.call(t.Now())

@@ -46,7 +46,7 @@ type Lease struct {
 var (
 	ErrHeld   = errors.New("lock is held")
 	ErrNoHold = errors.New("lock is not held by this holder with this token")
-	ErrTTL    = errors.New("a lease needs a holder and lasts 1 ms to 24 h")
+	ErrTTL    = errors.New("a lease needs a holder, and must last 1 ms to 24 h")
 )
 
 // maxLease is the longest lease of a lock. It prevents a mistyped duration from locking everybody

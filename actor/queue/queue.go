@@ -66,7 +66,7 @@ type Lengths struct {
 // Errors of queues.
 var (
 	ErrNotTaken = errors.New("the item is not taken: it was acknowledged already, is waiting again, or was delivered again")
-	ErrWithin   = errors.New("within_ms is 1 to 86,400,000 and max 1 to 1,000")
+	ErrWithin   = errors.New(`"within_ms" must be 1 to 86,400,000, and "max" 1 to 1,000`)
 	ErrFull     = errors.New("the queue has no room for this item; take and acknowledge some first")
 )
 

@@ -22,7 +22,7 @@ func Encode(c membership.Command) ([]byte, error) {
 	c.Format = c.MinVersion()
 	b := append([]byte{c.Format}, msgpack.Marshal(c)...)
 	if len(b) > MaxBytes {
-		return nil, fmt.Errorf("command has %d bytes; at most %d are allowed", len(b), MaxBytes)
+		return nil, fmt.Errorf("command is %d bytes; at most %d are allowed", len(b), MaxBytes)
 	}
 	// Followers refuse an entry that they cannot decode, so it would block the leader's log.
 	if err := decodeBody(b[1:], new(membership.Command)); err != nil {

@@ -193,8 +193,8 @@ func (p *Placement) WhyRebuildWaits(s BuildState) string {
 	case len(behind) > 0: // nobody may have tried Migrate on their keys
 		return "it waits for the rollout to reach " + plural.List(behind, ", ")
 	case len(objectors) > 0:
-		return "the program on " + plural.List(objectors, ", ") + " finds other values for some state; finish or undo the rollout, " +
-			"and let the function of the index depend only on the stored fields"
+		return "the program on " + plural.List(objectors, ", ") + " computes different index values for some state; " +
+			"finish or undo the rollout, and make the index function depend only on the stored fields"
 	}
 	return ""
 }
@@ -204,12 +204,14 @@ func (p *Placement) WhyRebuildWaits(s BuildState) string {
 func (p *Placement) WhyUnfitFor(typ, index string, schema int) string {
 	s := p.BuildOf(typ, index)
 	if schema < s.Schema {
-		return fmt.Sprintf("the index has the values of schema version %d, and this program has version %d", s.Schema, schema)
+		return fmt.Sprintf("the index contains the values of schema version %d, but this program has version %d",
+			s.Schema, schema)
 	}
 	for _, id := range s.DisputedBy {
 		m, _ := p.Member(id)
 		if t, ok := p.definition(m, typ); ok && t.Schema == schema && HasEarlierSchema(p, typ, schema) {
-			return fmt.Sprintf("schema version %d has other values in the index, which is rebuilt when its rollout is final", schema)
+			return fmt.Sprintf("schema version %d computes different values for the index, "+
+				"which is rebuilt when its rollout is final", schema)
 		}
 	}
 	return ""

@@ -207,13 +207,14 @@ func whyRenamed(mine, theirs []Field, where string) string {
 		if i < 0 {
 			continue
 		}
-		remedy := "keep the former name in the tag cbor or json"
+		remedy := `keep the former name in a "cbor" or "json" tag`
 		if added.isOfState() {
-			remedy = "keep the former name in a tag (page, or cbor or json inside a nested struct), " +
+			remedy = `keep the former name in a tag ("page", or "cbor" or "json" inside a nested struct), ` +
 				"or raise Options.SchemaVersion and read the former field in Options.Migrate"
 		}
 		return fmt.Sprintf("%s is new, and the field that %s encodes as %s is gone, so a value may become zero; "+
-			"if it was renamed, %s; if the two are unrelated, add the one in an earlier rollout than the other is removed",
+			"if it was renamed, %s; if the two are unrelated, add the new one in one rollout, "+
+			"and remove the old one in a later one",
 			added, where, removed[i].Path, remedy)
 	}
 	return ""

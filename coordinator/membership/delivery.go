@@ -87,7 +87,7 @@ func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
 	_, isRunning := d.Snapshot(c.BeginSnapshot + c.EndSnapshot)
 	switch {
 	case len(c.BeginSnapshot) > maxRunningID:
-		return invalid("the ID of a snapshot has %d bytes; at most %d are allowed",
+		return invalid("the snapshot ID is %d bytes; at most %d are allowed",
 			len(c.BeginSnapshot), maxRunningID)
 	case c.Pause && !d.Paused:
 		d.Paused = true

@@ -85,13 +85,13 @@ func (p *draft) beginRestore(r RunningRestore, at int64) Result {
 	others := slices.DeleteFunc(slices.Clone(d.Restores), r.HasSameKeys)
 	switch {
 	case r.ID == "" || len(r.ID) > maxRunningID:
-		return invalid("the ID of a restore has %d bytes; 1 to %d are allowed", len(r.ID), maxRunningID)
+		return invalid("the restore ID is %d bytes; 1 to %d are allowed", len(r.ID), maxRunningID)
 	case r.Key != "" && len(r.Types) != 1:
 		return invalid("the restore of a key names %d types; name one", len(r.Types))
 	case len(others) >= maxRestores:
 		return invalid("%d restores are running or were interrupted; finish some first", len(others))
 	case len(r.Continues) > maxRunningID || slices.ContainsFunc(r.Origins, func(id string) bool { return len(id) > maxRunningID }):
-		return invalid("the ID of a snapshot or of its cluster has more than %d bytes", maxRunningID)
+		return invalid("the ID of a snapshot or of its cluster exceeds %d bytes", maxRunningID)
 	case r.Continues != "" && !d.IsNew() || d.MixesSnapshots(r): // it was planned with an older placement
 		return invalid("another restore or pause has come first, so the cluster is no longer new")
 	case len(r.NewTypes) > maxTypes:

@@ -172,7 +172,8 @@ func (p *draft) checkTypes(id string, types []Type) Result {
 				id, t.Replicas, t.Name, ring.MaxReplicas)
 		}
 		if why := p.whyIncompatible(id, t); why != "" {
-			return reject(CodeTypes, "the program of member %s does not fit type %s in this cluster: %s", id, t.Name, why)
+			return reject(CodeTypes, "the program of member %s is incompatible with type %s in this cluster: %s",
+				id, t.Name, why)
 		}
 		have := p.Count(t.Name)
 		_, follows := p.takesCountOf(t.Name) // then only the count of the other type is the program's choice

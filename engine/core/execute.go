@@ -68,7 +68,7 @@ func (o *owner) admit(s *slot, h *queuedMessage) protocol.Result {
 		return protocol.Result{Code: protocol.CodeRedirect, Owner: o.cluster.place(s).owner, Text: "the activation is ending"}
 	case o.mailboxes.exceedsKeyBytes(a, h):
 		// One busy key must not take the queue capacity of all others.
-		return overloaded("the messages that wait for %s have more than %d bytes", s.id, limits.QueuedBytes/reserveFraction)
+		return overloaded("the messages that wait for %s exceed %d bytes", s.id, limits.QueuedBytes/reserveFraction)
 	case a.isMailboxFull(h, mailbox):
 		refusal := overloaded("%s has %d messages waiting", s.id, len(a.mailbox))
 		if h.IdempotencyKey == "" || len(a.mailbox) >= 2*mailbox {

@@ -66,7 +66,7 @@ func (r *router) forward(m *protocol.Message, b *protocol.Ask, owner string) {
 	x.Delayed(time.Duration(r.env.now - cmp.Or(m.ArrivedAt, r.env.now)))
 	if b.ID != 0 { // otherwise nobody waits for an answer
 		if !r.relays.permits.tryAcquire(r.env.cfg.Limits.Queued) {
-			why := fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Queued)
+			why := fmt.Sprintf("member %s is already relaying %d messages", r.env.cfg.Self, r.env.cfg.Limits.Queued)
 			r.cluster.refuse(m.From, b.ID, protocol.CodeOverloaded, why)
 			return
 		}

@@ -31,7 +31,7 @@ func (r *router) call(p *Call) {
 		maximum += maxPreImagePrefix
 	}
 	if n := len(p.Key.Name); n == 0 || n > maximum {
-		why := fmt.Sprintf("key of type %q has %d bytes; 1 to %d are allowed", p.Key.Type, n, maximum)
+		why := fmt.Sprintf("key of type %q is %d bytes; 1 to %d are allowed", p.Key.Type, n, maximum)
 		r.env.emit(&Reply{ID: p.ID, Result: r.cluster.result(protocol.CodeRejected, why)})
 		return
 	}

@@ -61,7 +61,7 @@ func (s *Store) readIdentity(owner Owner) (id Identity, err error) {
 		id = Identity{Format: firstFormat, Owner: owner, Incarnation: NewIncarnation()}
 		err = s.backend.Scan([]byte{0}, []byte{0xff}, func(_, _ []byte) bool { found = true; return false })
 		if found {
-			err = fmt.Errorf("it has records, but no identity: %w", ErrDamaged)
+			err = fmt.Errorf("it contains records, but no identity: %w", ErrDamaged)
 		}
 	}
 	if err == nil {

@@ -323,7 +323,7 @@ func TestRevoke(t *testing.T) {
 // CheckFiles needs no earlier Check. It returns an error for a CA without a certificate.
 func TestCheckFilesWithOnlyCA(t *testing.T) {
 	c := chainmail.Config{TLS: chainmail.TLS{CAFile: certs.CA(newAuthority(t).dir).Cert}}
-	if err := c.CheckFiles(); err == nil || !strings.Contains(err.Error(), "together") {
+	if err := c.CheckFiles(); err == nil || !strings.Contains(err.Error(), "must set all of") {
 		t.Error(err)
 	}
 }

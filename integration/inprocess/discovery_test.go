@@ -121,7 +121,7 @@ func TestClusterByName(t *testing.T) {
 		until(t, n.ID()+" says what it finds", func() bool {
 			err := coordinator.Of(n).NotJoined()
 			return err != nil && strings.Contains(err.Error(), name+" resolves to 127.0.0.11:") &&
-				strings.Contains(err.Error(), "3 members are to form a cluster")
+				strings.Contains(err.Error(), "3 members are expected to form a cluster")
 		})
 	}
 	dns.set("members.test", "127.0.0.12", "127.0.0.13") // a finds both, and nobody finds a

@@ -210,7 +210,7 @@ func (h *actorHandlers) list(ctx context.Context, r *http.Request, _ NoBody) (Pa
 	}
 	typ := q.Get("type")
 	if !h.types.has(typ) && !h.types.isAbandoned(typ) {
-		return Page{}, problem("bad-request", "list needs a type: %s, not %q",
+		return Page{}, problem("bad-request", "listing needs a type: %s, not %q",
 			strings.Join(h.types.typeNames(), ", "), typ)
 	}
 	query := raw.ListQuery{Type: typ, Member: owner, Prefix: q.Get("prefix"), After: q.Get("after"),

@@ -44,7 +44,8 @@ func withinMemory(b *budget.Budget, bytes int64) int64 {
 var (
 	errBodyBudget = errors.New("too many large HTTP requests are in progress; " +
 		"try again later, or raise limits.queued_bytes and limits.memory")
-	errBodyValues = fmt.Errorf("the body has more than %d JSON values; split it into several requests", codec.MaxJSONValues)
+	errBodyValues = fmt.Errorf("the body contains more than %d JSON values; split it into several requests",
+		codec.MaxJSONValues)
 )
 
 type controllerKey struct{}
@@ -141,7 +142,7 @@ func (b *meteredBody) charge(added int) bool {
 	if (added > 0 && !b.memory.Grow(b.read+b.decoded)) || (b.err != nil && !b.memory.Finish()) {
 		// After an interrupt, net/http cancels each further request on an HTTP/1 connection.
 		b.w.Header().Set("Connection", "close")
-		b.err = fmt.Errorf("%w; they may have %d bytes", errBodyBudget, b.memory.Account.Limit())
+		b.err = fmt.Errorf("%w; the limit is %d bytes", errBodyBudget, b.memory.Account.Limit())
 		return false
 	}
 	return true

@@ -169,7 +169,7 @@ func TestLargestMessageGetsThrough(t *testing.T) {
 	for _, c := range []struct{ method, body, want string }{
 		{"text", `"` + strings.Repeat(`\u0001`, size) + `"`, fmt.Sprint(size)},
 		{"bytes", `"` + base64.StdEncoding.EncodeToString(make([]byte, size)) + `"`, fmt.Sprint(size)},
-		{"text", `"` + strings.Repeat("x", 7*maxMessage) + `"`, "the body has more than"},
+		{"text", `"` + strings.Repeat("x", 7*maxMessage) + `"`, "the body exceeds"},
 		{"list", "[" + strings.Repeat("0,", codec.MaxJSONValues) + "0]", "JSON values"},
 	} {
 		w := httptest.NewRecorder()

@@ -96,7 +96,7 @@ func put(r *http.Request) ([]byte, error) {
 		return nil, problem("bad-request", "%v", err)
 	}
 	if v.Expect != nil || v.Stamp != "" {
-		return nil, problem("bad-request", "put does not take an expected stamp; use cas")
+		return nil, problem("bad-request", `"put" does not take an expected stamp; use "cas"`)
 	}
 	return b, nil
 }
@@ -108,7 +108,8 @@ func cas(r *http.Request) ([]byte, error) {
 	}
 	b, err := v.Bytes()
 	if err != nil || v.Expect == nil {
-		return nil, problem("bad-request", "cas needs expect (a stamp, or \"\" for no value) and value or value_base64")
+		return nil, problem("bad-request",
+			`"cas" needs "expect" (a stamp, or "" for no value) and "value" or "value_base64"`)
 	}
 	return kinds.AppendCAS(nil, *v.Expect, b), nil
 }

@@ -168,7 +168,8 @@ type BootstrapRequest struct {
 
 func (h *clusterHandlers) bootstrap(ctx context.Context, _ *http.Request, q BootstrapRequest) (struct{}, error) {
 	if len(q.Voters) == 0 {
-		return struct{}{}, problem("bad-request", "a bootstrap needs voters: an object with the address of each id")
+		return struct{}{}, problem("bad-request",
+			`a bootstrap needs "voters": an object that maps each ID to its address`)
 	}
 	err := h.coord.Bootstrap(ctx, q.Voters, q.IfNeeded)
 	if errors.Is(err, context.DeadlineExceeded) { // the default code would blame a missing leader
@@ -289,7 +290,7 @@ func (h *clusterHandlers) finalizeUpgrade(
 func (h *clusterHandlers) locate(_ context.Context, r *http.Request, _ NoBody) (admin.Location, error) {
 	q := r.URL.Query()
 	if q.Get("type") == "" || q.Get("key") == "" {
-		return admin.Location{}, problem("bad-request", "locate needs type and key")
+		return admin.Location{}, problem("bad-request", `the "type" and "key" parameters are required`)
 	}
 	return h.node.Admin().Locate(q.Get("type"), q.Get("key"))
 }

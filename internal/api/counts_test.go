@@ -81,7 +81,7 @@ func TestCountIsCheckedBeforeElementsAreAllocated(t *testing.T) {
 			path, body, want string
 			maxMiB           int
 		}{
-			{"/v1/import/kv", `{"rows":` + repeated("{}", n) + `}`, "has 100000 rows; send at most 1024", 8},
+			{"/v1/import/kv", `{"rows":` + repeated("{}", n) + `}`, "contains 100000 rows; send at most 1024", 8},
 			{"/v1/import/shelf", rowOf(`"state":` + lines), tooLarge, 16},
 			{"/v1/import/shelf", rowOf(`"state":{"Orders":` + repeated("{}", n) + `}`), "no member allows", 160},
 			{"/v1/import/shelf", rowOf(`"state":{},"raw":{"Other":"` + base64.StdEncoding.EncodeToString(emptyPages) + `"}`), "no member allows", 48},

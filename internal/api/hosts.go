@@ -17,12 +17,13 @@ import (
 // comes from an origin that is not allowed.
 func (a *authorizer) checkHostAndOrigin(r *http.Request) error {
 	if !a.isOwnHost(r) {
-		return problem("wrong-host", "member %s does not answer to the name %q; "+
-			"if it is this member's, add it to acl.hosts in its configuration, or to httpapi.Options.Hosts", a.node.ID(), r.Host)
+		return problem("wrong-host", "member %s does not accept the host name %q; "+
+			"if it belongs to this member, add it to acl.hosts in its configuration, or to httpapi.Options.Hosts",
+			a.node.ID(), r.Host)
 	}
 	for _, o := range originsOf(r) {
 		if !slices.Contains(a.opt.Origins, strings.ToLower(o)) && !isSameOrigin(r, o) && !a.knowsToken(r) {
-			return problem("wrong-origin", "member %s does not answer to web pages of %q; "+
+			return problem("wrong-origin", "member %s does not accept requests from the origin %q; "+
 				"to allow them, add it to acl.origins in the member's configuration, or to httpapi.Options.Origins", a.node.ID(), o)
 		}
 	}

@@ -99,13 +99,13 @@ func (h *actorHandlers) find(ctx context.Context, r *http.Request, _ NoBody) (Hi
 
 var (
 	findHints      = hints{"unavailable": "cluster index status"}
-	slowCountHints = hints{"unavailable": "a count reads all hits, so raise its timeout, or see: cluster index status"}
+	slowCountHints = hints{"unavailable": "a count reads all hits, so raise the timeout, or see: cluster index status"}
 )
 
 func readFindQuery(index *host.Index, v url.Values) (q host.FindQuery, err error) {
 	q = host.FindQuery{Index: index, To: strings.Repeat("\xff", host.MaxValueBytes), Cursor: v.Get("after")}
 	if v.Has("value") && (v.Has("from") || v.Has("to")) {
-		return q, problem("bad-request", "give either value, or from and to")
+		return q, problem("bad-request", `"value" cannot be combined with "from" or "to"`)
 	}
 	for name, bounds := range map[string][]*string{"value": {&q.From, &q.To}, "from": {&q.From}, "to": {&q.To}} {
 		for i := 0; v.Has(name) && i < len(bounds); i++ {

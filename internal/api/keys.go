@@ -80,7 +80,8 @@ func (s *Server) withKeyInPath(before, after string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		query, err := url.ParseQuery(r.URL.RawQuery)
 		if err != nil || len(query[keyParameter]) > 1 {
-			writeProblem(w, problem("bad-request", "the query is malformed, or has several keys; percent-encode its values"))
+			writeProblem(w, problem("bad-request",
+				`the query is malformed, or contains several "key" parameters; percent-encode its values`))
 			return
 		}
 		moved := r.Clone(r.Context())

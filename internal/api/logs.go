@@ -134,7 +134,7 @@ func (h *actorHandlers) readLog(w http.ResponseWriter, r *http.Request) error {
 	cursor, direction := query.Get("after"), logs.Forward
 	if query.Has("before") || boolParam(r, "backward", false) { // an empty cursor stands for the latest end
 		if cursor != "" || query.Get("last") != "" {
-			return problem("bad-request", "after and last read forwards; leave them out, or else before and backward")
+			return problem("bad-request", `"after" and "last" cannot be combined with "before" or "backward"`)
 		}
 		cursor = query.Get("before")
 		direction = logs.Backward

@@ -24,7 +24,7 @@ func (h *actorHandlers) listMessages(ctx context.Context, r *http.Request, _ NoB
 	v := r.URL.Query()
 	q := admin.MessageQuery{Dead: boolParam(r, "dead", false), Type: v.Get("type"), Key: v.Get("key"), After: after, Limit: limitParam(r)}
 	if q.Key != "" && q.Type == "" {
-		return admin.MessagePage{}, problem("bad-request", "key needs the parameter type too")
+		return admin.MessagePage{}, problem("bad-request", `"key" requires the "type" parameter`)
 	}
 	ctx, release := scan.WithPermit(ctx, &h.long.budget.Listings)
 	defer release()
@@ -47,7 +47,7 @@ func (h *actorHandlers) retryMessage(ctx context.Context, _ *http.Request, q Mes
 func (h *actorHandlers) discardMessages(ctx context.Context, _ *http.Request, q MessageRef) (struct{}, error) {
 	switch {
 	case (q.ID == "") == (q.To == nil):
-		return struct{}{}, problem("bad-request", "either id or to is needed")
+		return struct{}{}, problem("bad-request", `exactly one of "id" and "to" is required`)
 	case q.To != nil:
 		return struct{}{}, h.node.Admin().Messages().DiscardQueue(ctx, q.From, *q.To)
 	}

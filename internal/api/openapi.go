@@ -158,8 +158,9 @@ func (d *document) failureOf(t *host.Type) object {
 	problem := d.parts.Inline(reflect.TypeFor[Problem]())
 	problem.Replace("error_code", d.parts.Add(t.Name+" ErrorCode", code))
 	return object{
-		"description": "An error; see the response Problem. Those of the application have an error_code:\n\n" + code.Description,
-		"content":     content(problemMedia, d.parts.Add(t.Name+" Problem", problem)),
+		"description": `An error; see the "Problem" response. ` +
+			"Errors of the application have an \"error_code\":\n\n" + code.Description,
+		"content": content(problemMedia, d.parts.Add(t.Name+" Problem", problem)),
 	}
 }
 

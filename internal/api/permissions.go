@@ -45,13 +45,13 @@ const wildcard = "*"
 func ParsePermission(text string) (Permission, error) {
 	dot := strings.LastIndexByte(text, '.')
 	if dot < 1 || dot == len(text)-1 {
-		return Permission{}, errors.New("ask is not followed by a permission; " +
+		return Permission{}, errors.New(`"ask" is not followed by a permission; ` +
 			"write ask TYPE.METHOD, with * for all types or all methods, for example ask bank.*")
 	}
 	p := Permission{text[:dot], text[dot+1:]}
 	for _, name := range []string{p.Type, p.Method} {
 		if name != wildcard && strings.ContainsAny(name, "*/@") {
-			return Permission{}, errors.New("ask is followed by a name with *, / or @; " +
+			return Permission{}, errors.New(`"ask" is followed by a name that contains *, / or @; ` +
 				"* stands only for a whole name, for example ask bank.*")
 		}
 	}

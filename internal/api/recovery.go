@@ -27,7 +27,8 @@ func (h *clusterHandlers) declareLost(
 	ctx context.Context, _ *http.Request, q admin.LossRequest,
 ) (membership.Loss, error) {
 	if q.ExpectVersion == 0 || q.Why == "" {
-		return membership.Loss{}, problem("bad-request", "a loss needs members, why, and expect_version of its plan")
+		return membership.Loss{}, problem("bad-request",
+			`declaring a loss requires "members", "why", and the "expect_version" of its plan`)
 	}
 	loss, err := h.node.Admin().DeclareLost(ctx, q)
 	return loss, lossHints.apply(err)
@@ -45,7 +46,7 @@ func (h *clusterHandlers) recover(
 ) (membership.Recovery, error) {
 	if q.Plan == "" || q.Why == "" {
 		return membership.Recovery{}, problem("bad-request",
-			"to form the log again, the id of its plan and why are needed")
+			`rebuilding the Raft log requires "why" and the ID of its plan`)
 	}
 	recovery, err := h.node.Admin().Recover(ctx, q)
 	return recovery, recoveryHints.apply(err)

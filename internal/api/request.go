@@ -66,7 +66,8 @@ func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
 		d.Admit = func(text []byte) error {
 			size := measure(text, counter.Values, reflect.TypeOf(v).Elem())
 			if _, isImport := v.(*transfer.ImportRequest); isImport && size.Structs > batch.MaxKeys {
-				return problem("bad-request", "the request has %d rows; send at most %d", size.Structs, batch.MaxKeys)
+				return problem("bad-request", "the request contains %d rows; send at most %d",
+					size.Structs, batch.MaxKeys)
 			}
 			return body.admit(text, counter.Values, size)
 		}
@@ -90,9 +91,9 @@ func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return problem("bad-request", "the body has not arrived in time; nothing has run, so send the request again")
 	case errors.As(err, &big):
-		return problem("bad-request", "the body has more than %d bytes", big.Limit)
+		return problem("bad-request", "the body exceeds %d bytes", big.Limit)
 	case hasValue:
-		return problem("bad-request", "the body has more text after its JSON object")
+		return problem("bad-request", "the body contains more text after its JSON object")
 	}
 	// The text may quote a value, and no budget counts an error response.
 	return problem("bad-request", "the body is not valid JSON for this request: %.2000v", schema.Explain(err, shown))
@@ -139,7 +140,7 @@ func uncappedDurationParam(r *http.Request, name string, fallback time.Duration)
 	}
 	d, err := textio.ParseDuration(value)
 	if err != nil || d <= 0 {
-		return 0, problem("bad-request", "%s=%q is not a duration above 0", name, value)
+		return 0, problem("bad-request", "%s=%q is not a positive duration", name, value)
 	}
 	return d, nil
 }
@@ -158,10 +159,10 @@ func (to route) validateQuery(r *http.Request) error {
 		_, notInteger := strconv.ParseUint(text, 10, 64)
 		switch {
 		case i < 0 && (name != timeoutParameter.name || to.media == "text/event-stream"):
-			return problem("bad-request", "%s has no parameter %.64q; it has %q", requestLine(r), name,
+			return problem("bad-request", "%s has no parameter %.64q; it takes %q", requestLine(r), name,
 				mapSlice(to.query, func(p parameter) string { return p.name }))
 		case len(values) > 1:
-			return problem("bad-request", "the parameter %s is given %d times; give it once", name, len(values))
+			return problem("bad-request", "parameter %q is given %d times; give it once", name, len(values))
 		case i < 0 || text == "":
 		case to.query[i].kind == "boolean" && text != "true" && text != "false":
 			return problem("bad-request", "%s=%.64q is neither true nor false", name, text)
@@ -197,7 +198,7 @@ func encodeCursor(cursor string) string { return base64.RawURLEncoding.EncodeToS
 func cursorParam(r *http.Request) (string, error) {
 	cursor, err := base64.RawURLEncoding.DecodeString(r.URL.Query().Get("after"))
 	if err != nil {
-		return "", problem("bad-request", "after is not a cursor; pass the field next of the previous page")
+		return "", problem("bad-request", `invalid "after" cursor; pass the "next" value of the previous page`)
 	}
 	return string(cursor), nil
 }

@@ -78,12 +78,13 @@ func (a *authorizer) authorize(r *http.Request, to route) error {
 	caller := a.credentials(r)
 	switch {
 	case has > Open:
-		return problem("forbidden", "%s needs %s, and the caller has the right %s", requestLine(r), needs, has)
+		return problem("forbidden", "%s needs %s, but the caller has the %q right", requestLine(r), needs, has)
 	case a.opt.Allow != nil:
 		return problem("unauthorized", "%s: the application does not allow this to the caller", requestLine(r))
 	case may != nil:
 		// The credentials are valid, because a grant has matched them.
-		return problem("forbidden", "%s needs %s, and the caller has only permissions for other calls", requestLine(r), needs)
+		return problem("forbidden", "%s needs %s, but the caller has only permissions for other calls",
+			requestLine(r), needs)
 	case caller.Token != "":
 		return problem("unauthorized", "%s: the token is not valid", requestLine(r))
 	case caller.Certificate != "":

@@ -33,32 +33,34 @@ const indexAbout = "Answer when the index is above this one. Send the " + indexH
 // validation.
 var (
 	timeoutParameter = optional("timeout", "string",
-		"How long the member tries, for example 1.5s. The default is 5s, and the most is 5m.")
+		"How long the member tries, for example 1.5s. The default is 5s, and the maximum is 5m.")
 	currentParameter = optional("current", "boolean", "First catch up with the leader.")
 	seenParameter    = optional("seen_revision", "integer", "The revision of the current placement before the first attempt. "+
 		"The request is refused if its setting has changed since, so that a delayed attempt cannot undo a later request.")
 	typeParameter    = required("type", "string", "The actor type.")
 	afterParameter   = optional("after", "string", "Only keys after this one.")
-	prefixParameter  = optional("prefix", "string", "Only keys that begin with this.")
+	prefixParameter  = optional("prefix", "string", "Only keys with this prefix.")
 	entriesParameter = optional("entries", "boolean", "false: leave out the entries of maps, lists and blobs.")
 	logParameter     = optional("field", "string", "The log, if the type has several.")
-	lastParameter    = optional("last", "integer", "Without a valid cursor: begin with so many of the latest entries, not with the oldest.")
+	lastParameter    = optional("last", "integer",
+		"Without a valid cursor: begin this many entries before the end, instead of at the oldest.")
 
 	timeoutOnly    = []parameter{timeoutParameter}
 	findParameters = []parameter{
 		optional("value", "string", "Only keys with this value."),
-		optional("from", "string", "Without value: the lowest value."),
-		optional("to", "string", "Without value: the highest value."),
+		optional("from", "string", `Without "value": the lowest value.`),
+		optional("to", "string", `Without "value": the highest value.`),
 		optional("backward", "boolean", "Begin with the highest value."),
 		optional("count", "boolean", "Only count the hits."),
-		optional("after", "string", "The field next of the previous page."),
-		optional("limit", "integer", "How many hits; the default is 100, and the most is 1000."),
+		optional("after", "string", `The "next" value of the previous page.`),
+		optional("limit", "integer", "How many hits; the default is 100, and the maximum is 1000."),
 		entriesParameter,
 		timeoutParameter,
 	}
 	blockingParameters = []parameter{optional("index", "integer", indexAbout),
 		optional("wait", "string",
-			"How long to wait for that, for example 30s. The default is 5s, and the most is 5m, or 45s through a proxy.")}
+			"How long to wait for that, for example 30s. The default is 5s, and the maximum is 5m, "+
+				"or 45s through a proxy.")}
 )
 
 var (
@@ -114,7 +116,7 @@ var (
 		pattern: "GET /v1/allowed", name: "getAllowed", right: Read, tag: statusTag,
 		summary: "Which actions of the console the caller may take. Any version may change this route.",
 		query: []parameter{
-			optional("type", "string", "With key: list the methods that the caller may call on this key."),
+			optional("type", "string", `With "key": list the methods that the caller may call on this key.`),
 			optional("key", "string", "The key."),
 		},
 	})
@@ -133,7 +135,7 @@ var (
 	})
 	GetPlacement = jsonRoute((*clusterHandlers).placement, route{
 		pattern: "GET /v1/placement", name: "getPlacement", right: Read, tag: statusTag,
-		summary:    "Who the members are, and which of them hold keys",
+		summary:    "The members, and which of them hold keys",
 		query:      []parameter{currentParameter, timeoutParameter},
 		isBlocking: true,
 	})
@@ -141,7 +143,7 @@ var (
 		pattern: "GET /v1/events", name: "streamEvents", right: Read, tag: statusTag,
 		summary: "What happened in the cluster, as server-sent events; the data of each is an Event in JSON",
 		query: []parameter{
-			optional("after", "integer", "Only events with a larger seq."),
+			optional("after", "integer", `Only events with a larger "seq".`),
 			optional("follow", "boolean", "false: end after the stored events."),
 		},
 		media: "text/event-stream",
@@ -215,7 +217,7 @@ var (
 	})
 	Locate = jsonRoute((*clusterHandlers).locate, route{
 		pattern: "GET /v1/ring/locate", name: "locateKey", right: Read, tag: keysTag,
-		summary: "Where a key is",
+		summary: "The owner and the replicas of a key",
 		query:   []parameter{typeParameter, required("key", "string", "The key.")},
 	})
 )
@@ -224,7 +226,7 @@ var (
 var (
 	ListChanges = jsonRoute((*clusterHandlers).changes, route{
 		pattern: "GET /v1/changes", name: "listChanges", right: Read, tag: changesTag,
-		summary:    "The running change, then ended ones",
+		summary:    "The running change, followed by those that have ended",
 		isBlocking: true,
 	})
 	PlanChange = jsonRoute((*clusterHandlers).plan, route{
@@ -234,7 +236,7 @@ var (
 	})
 	submitChange = rawRoute[admin.ChangeRequest, membership.Change]((*clusterHandlers).submit, route{
 		pattern: "POST /v1/changes", name: "submitChange", right: Operate, tag: changesTag,
-		summary: "Start a change; members names the whole ring instead of add and remove, and is safe to repeat",
+		summary: `Start a change; "members" names the whole ring instead of "add" and "remove", and is safe to repeat`,
 		query:   timeoutOnly,
 		headers: idHeaders,
 		retry:   retryAlways,
@@ -242,13 +244,13 @@ var (
 	})
 	GetProgress = jsonRoute((*clusterHandlers).progress, route{
 		pattern: "GET /v1/changes/{id}", name: "getChange", right: Read, tag: changesTag,
-		summary:    "Progress of a change; the id running is the running one",
+		summary:    `Progress of a change; the ID "running" selects the running change`,
 		query:      timeoutOnly,
 		isBlocking: true,
 	})
 	SteerChange = jsonRoute((*clusterHandlers).steer, route{
 		pattern: "POST /v1/changes/{id}", right: Operate, tag: changesTag,
-		summary: "Tell a change to %s; the id running is the running one",
+		summary: `Tell a change to %s; the ID "running" selects the running change`,
 		query:   timeoutOnly,
 		retry:   retrySetting,
 		actions: []string{"pause", "resume", "abort"},
@@ -284,8 +286,9 @@ var (
 		permission: methodNamed("watch"),
 		query: []parameter{
 			optional("field", "string", "Only this field."),
-			optional("after", "string", "With field: the cursor that the previous answer had in next."),
-			optional("limit", "integer", "How many entries of each container; the default is 100, and the most is 1000."),
+			optional("after", "string", `With "field": the "next" value of the previous answer.`),
+			optional("limit", "integer",
+				"How many entries of each container; the default is 100, and the maximum is 1000."),
 			timeoutParameter,
 		},
 	})
@@ -314,7 +317,7 @@ var (
 	watchKey = rawRoute[NoBody, Watched]((*actorHandlers).watch, route{
 		pattern: "GET /v1/watch/{type}/{key...}", name: "watchKey", right: Read, tag: keysTag,
 		summary: "The current state of a key, as server-sent events. States in between may be skipped." +
-			" The last event has the type problem.",
+			` The last event has the type "problem".`,
 		permission: methodNamed("watch"),
 		query:      []parameter{entriesParameter},
 		media:      "text/event-stream",
@@ -322,7 +325,7 @@ var (
 	watchPrefix = rawRoute[NoBody, Watched]((*actorHandlers).watchAll, route{
 		pattern: "GET /v1/watch/{type}", name: "watchPrefix", right: Read, tag: keysTag,
 		summary: "The current state of all keys with a prefix, as server-sent events. States in between may be " +
-			"skipped. An event of the type progress follows the existing keys.",
+			`skipped. An event of the type "progress" follows the existing keys.`,
 		permission: methodNamed("watch"),
 		query:      []parameter{prefixParameter, entriesParameter},
 		media:      "text/event-stream",
@@ -336,15 +339,16 @@ var (
 			optional("after", "string", "Only entries after this cursor."),
 			lastParameter,
 			optional("backward", "boolean", "Begin with the latest entry."),
-			optional("before", "string", "Only entries before this cursor. It implies backward."),
-			optional("limit", "integer", "How many entries; the default is 100, and the most is 1000."),
+			optional("before", "string", `Only entries before this cursor. It implies "backward".`),
+			optional("limit", "integer", "How many entries; the default is 100, and the maximum is 1000."),
 			timeoutParameter,
 		},
 	})
 	followLog = rawRoute[NoBody, LogEntry]((*actorHandlers).followLog, route{
 		pattern: "GET /v1/follow/{type}/{key...}", name: "followLog", right: Read, tag: keysTag,
 		summary: "The entries of a key's log, and then each new one, as server-sent events. The ID of each is its " +
-			"cursor. An event of the type reset says that the cursor is no longer valid, and that the stream begins again.",
+			`cursor. An event of the type "reset" says that the cursor is no longer valid, ` +
+			"and that the stream begins again.",
 		permission: methodNamed("watch"),
 		query: []parameter{
 			logParameter,
@@ -356,13 +360,14 @@ var (
 	exportRows = jsonRoute((*actorHandlers).exportRows, route{
 		pattern: "GET /v1/export/{type}", name: "exportRows", right: Read, tag: keysTag,
 		summary: "A page of the whole states of a type, and of the entries of their logs. " +
-			"Types other than kv and counter need the right operate",
-		query: []parameter{prefixParameter, optional("after", "string", "The field next of the previous page."), timeoutParameter},
+			`Types other than kv and counter need the "operate" right`,
+		query: []parameter{prefixParameter, optional("after", "string",
+			`The "next" value of the previous page.`), timeoutParameter},
 	})
 	importRows = jsonRoute((*actorHandlers).importRows, route{
 		pattern: "POST /v1/import/{type}", name: "importValues", right: Write, tag: keysTag,
 		summary: "Store up to 1024 rows of an export, in any order and not atomically. " +
-			"Types other than kv need the right operate",
+			`Types other than kv need the "operate" right`,
 		permission: methodNamed("put"),
 		query:      timeoutOnly,
 		retry:      retryWithKey,
@@ -379,13 +384,13 @@ var (
 	})
 	listKeys = jsonRoute((*actorHandlers).list, route{
 		pattern: "GET /v1/actors", name: "listKeys", right: Read, tag: keysTag,
-		summary: "Keys of a type in their order, with their states. None is missing in between",
+		summary: "Keys of a type in sorted order and without gaps, with their states",
 		query: []parameter{
 			typeParameter,
 			optional("member", "string", "Only keys that this member owns."),
 			prefixParameter,
 			afterParameter,
-			optional("limit", "integer", "How many keys; the default is 100, and the most is 1000."),
+			optional("limit", "integer", "How many keys; the default is 100, and the maximum is 1000."),
 			entriesParameter,
 			timeoutParameter,
 		},
@@ -404,7 +409,7 @@ var (
 	})
 	restoreKeys = jsonRoute((*actorHandlers).restore, route{
 		pattern: "POST /v1/snapshot", name: "restoreKeys", right: Operate, tag: snapshotsTag,
-		summary:      "Give keys the states that they have in a snapshot",
+		summary:      "Restore keys to their states in a snapshot",
 		query:        timeoutOnly,
 		retry:        retryWithKey,
 		maxBodyBytes: maxRestore,
@@ -443,9 +448,9 @@ var (
 		query: []parameter{
 			optional("dead", "boolean", "List dead letters."),
 			optional("type", "string", "Only senders of this type."),
-			optional("key", "string", "With type: only this sender, and also its delayed messages and reminders."),
-			optional("after", "string", "The field next of the previous page."),
-			optional("limit", "integer", "How many senders; the default is 100, and the most is 1000."),
+			optional("key", "string", `With "type": only this sender, and also its delayed messages and reminders.`),
+			optional("after", "string", `The "next" value of the previous page.`),
+			optional("limit", "integer", "How many senders; the default is 100, and the maximum is 1000."),
 			timeoutParameter,
 		},
 	})
@@ -477,10 +482,10 @@ var (
 		query: []parameter{
 			optional("workflow", "string", "Only runs of this workflow."),
 			optional("status", "string", "Only runs with these statuses, separated by commas."),
-			optional("prefix", "string", "Only IDs that begin with this. It implies by_id."),
+			optional("prefix", "string", `Only IDs with this prefix. It implies "by_id".`),
 			optional("by_id", "boolean", "Sort by ID, which needs no index."),
-			optional("after", "string", "The field next of the previous page."),
-			optional("limit", "integer", "How many runs; the default is 100, and the most is 1000."),
+			optional("after", "string", `The "next" value of the previous page.`),
+			optional("limit", "integer", "How many runs; the default is 100, and the maximum is 1000."),
 			timeoutParameter,
 		},
 	})
@@ -512,14 +517,14 @@ var (
 	})
 	readTopic = rawRoute[NoBody, TopicEvent]((*actorHandlers).readTopic, route{
 		pattern: "GET /v1/topics/{type}/read", name: "readTopic", right: Read, tag: topicsTag,
-		summary: "The events of a topic, as server-sent events. The ID of each has the offsets at which to " +
+		summary: "The events of a topic, as server-sent events. The ID of each contains the offsets at which to " +
 			"resume.",
 		permission: methodNamed("read"),
 		query: []parameter{
-			optional("from", "string", "oldest, end, or the offsets of some partitions, as in 0:17,1:4. "+
-				"The default is oldest, and end for backward. Browsers send it as Last-Event-ID."),
+			optional("from", "string", `"oldest", "end", or the offsets of some partitions, as in 0:17,1:4. `+
+				`The default is "oldest", or "end" with "backward". Browsers send it as Last-Event-ID.`),
 			optional("backward", "boolean",
-				"Send the events before the offsets, latest first, and then one of the type end."),
+				`Send the events before the offsets, latest first, and then one of the type "end".`),
 		},
 		media: "text/event-stream",
 	})
@@ -550,7 +555,7 @@ var (
 var (
 	AskActor = rawRoute[any, json.RawMessage]((*actorHandlers).ask, route{
 		pattern: "POST /v1/actors/{type}/{key}/{method}", right: Write, tag: callsTag,
-		summary:    "Call a method; the body is its message. For a query, the right read suffices",
+		summary:    `Call a method; the body is its message. For a query, the "read" right suffices`,
 		permission: methodInPath,
 		query:      []parameter{timeoutParameter, ttlParameter},
 		headers:    idHeaders,

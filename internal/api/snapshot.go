@@ -127,7 +127,7 @@ func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 		return problem("bad-request", "%v", err)
 	}
 	if q.From > q.Last {
-		return problem("bad-request", "from is %d, which is after last, %d", q.From, q.Last)
+		return problem("bad-request", `"from" (%d) is greater than "last" (%d)`, q.From, q.Last)
 	}
 	ctx, done, err := requestContext(r)
 	if err != nil {

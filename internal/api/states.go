@@ -108,9 +108,9 @@ func (c *catalog) stateFields(r *http.Request, typ string, pages map[string][]by
 	case err != nil:
 		return nil, err
 	case after != "" && only == "":
-		return nil, problem("bad-request", "after needs the parameter field too")
+		return nil, problem("bad-request", `"after" requires the "field" parameter`)
 	case c.custom[typ] == nil && only != "":
-		return nil, problem("bad-request", "type %s has no fields; leave out field", typ)
+		return nil, problem("bad-request", `type %s has no fields; leave out "field"`, typ)
 	case c.custom[typ] == nil: // kv and counter have one value, and no fields
 		return []StateField{{Name: typ, Decoded: makeDecoded(c.itemValue(typ, pages, host.WithEntries))}}, nil
 	}
@@ -120,7 +120,7 @@ func (c *catalog) stateFields(r *http.Request, typ string, pages map[string][]by
 	}
 	names := mapSlice(fields, func(f host.ShownField) string { return f.Name })
 	if only != "" && !slices.Contains(names, only) {
-		return nil, problem("bad-request", "type %s has no field %.64q; it has %q", typ, only, names)
+		return nil, problem("bad-request", "type %s has no field %.64q; its fields are %q", typ, only, names)
 	}
 	out := []StateField{}
 	for _, f := range fields {
@@ -128,7 +128,8 @@ func (c *catalog) stateFields(r *http.Request, typ string, pages map[string][]by
 			continue
 		}
 		if after != "" && !f.HasPage(after) {
-			return nil, problem("bad-request", "after is no cursor of the field %s; pass the next of that field", f.Name)
+			return nil, problem("bad-request",
+				`invalid "after" cursor for field %s; pass the "next" value of the previous page`, f.Name)
 		}
 		out = append(out, makeStateField(&f, after, limitParam(r)))
 	}

@@ -56,7 +56,8 @@ func (s *stream) writeEvents(r *http.Request, explain func(error) *Problem, even
 	defer s.reset()
 	w := s.ResponseWriter
 	if !canFlush(w) { // the stream would end after its first event, and a browser would reconnect without an error
-		return problem("internal", "the response cannot be flushed; give the ResponseWriter of each middleware a method Unwrap")
+		return problem("internal",
+			"the response cannot be flushed; give the ResponseWriter of each middleware an Unwrap method")
 	}
 	out := &eventWriter{w: w}
 	defer out.close()

@@ -72,7 +72,7 @@ func (h *actorHandlers) topicInPath(r *http.Request) (anyTopic, error) {
 	}
 	next := "a topic is defined in Go, and listed in Config.Types"
 	if names := h.types.topics(); len(names) > 0 {
-		next = fmt.Sprintf("it has %q", names)
+		next = fmt.Sprintf("its topics are %q", names)
 	}
 	return nil, h.types.missing(name, "describe", problem("rejected", "member %s has no topic %q; %s", h.node.ID(), name, next))
 }

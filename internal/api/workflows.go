@@ -76,7 +76,8 @@ func (h *actorHandlers) listRuns(ctx context.Context, r *http.Request, _ NoBody)
 	if name := r.URL.Query().Get("workflow"); name != "" {
 		names = []string{name}
 		if !slices.Contains(all, name) {
-			return RunPage{}, problem("rejected", "member %s has no workflow %q; it has %q", h.node.ID(), name, all)
+			return RunPage{}, problem("rejected", "member %s has no workflow %q; its workflows are %q",
+				h.node.ID(), name, all)
 		}
 	}
 	ctx, release := scan.WithPermit(ctx, &h.long.budget.Listings)
@@ -104,7 +105,7 @@ func newRunListing(r *http.Request) (l *runListing, err error) {
 	l.statuses = strings.FieldsFunc(v.Get("status"), func(r rune) bool { return r == ',' })
 	for _, status := range l.statuses {
 		if !slices.Contains(RunStatuses, status) {
-			return nil, problem("bad-request", "status=%q is none of %s", status, strings.Join(RunStatuses, ", "))
+			return nil, problem("bad-request", "status=%q is not one of %s", status, strings.Join(RunStatuses, ", "))
 		}
 	}
 	l.after, err = cursorParam(r)

@@ -113,7 +113,7 @@ func Find(ctx context.Context, dest *destination.Destination) ([]*Catalog, error
 	}
 	all = slices.DeleteFunc(all, func(c *Catalog) bool { return len(c.Backups) == 0 })
 	if len(all) == 0 {
-		return nil, fmt.Errorf("%s has %w", dest.Location, ErrNoBackups)
+		return nil, fmt.Errorf("%s contains %w", dest.Location, ErrNoBackups)
 	}
 	slices.SortStableFunc(all, func(a, b *Catalog) int { return a.Newest().Began.Compare(b.Newest().Began) })
 	return all, nil

@@ -16,7 +16,7 @@ import (
 var (
 	ErrLocation  = errors.New("the destination is invalid")
 	ErrNoBackups = errors.New("no scheduled backups")
-	ErrOneFile   = errors.New("a time chooses among the backups of a destination")
+	ErrOneFile   = errors.New("a time can only select among the backups of a destination")
 	ErrFuture    = errors.New("in the future")
 	ErrTooEarly  = errors.New("no backup had ended by then")
 	// ErrClock means that the times of the backups contradict their order.
@@ -59,7 +59,8 @@ func severalClustersError(catalogs []*Catalog) error {
 		choices = append(choices, fmt.Sprintf("%s (%s to %s)", c.Location(),
 			c.Backups[0].Began.Format(time.RFC3339), c.Newest().Began.Format(time.RFC3339)))
 	}
-	return errorx.Errorf(ErrAmbiguous, "the destination has the backups of %d clusters, so name the directory of one: %s",
+	return errorx.Errorf(ErrAmbiguous,
+		"the destination contains the backups of %d clusters, so name the directory of one: %s",
 		len(choices), strings.Join(choices, ", "))
 }
 
@@ -83,7 +84,8 @@ func (c *Catalog) checkNewest(ctx context.Context) error {
 			break
 		}
 	}
-	return errorx.Errorf(ErrAmbiguous, "the newest backup may have half of an unfinished restore, so name a file: %s", choices)
+	return errorx.Errorf(ErrAmbiguous,
+		"the newest backup may contain part of an unfinished restore, so name a file: %s", choices)
 }
 
 // AsOf returns the newest backup that has no write from after t. Those are the ones that had ended by then.

@@ -95,7 +95,7 @@ func (s *Snapshot) Close() {
 
 func (s *Snapshot) openFile(ctx context.Context, o OpenOptions) (err error) {
 	if !o.AsOf.IsZero() {
-		return fmt.Errorf("%w, but %s is no directory", ErrOneFile, s.Path)
+		return fmt.Errorf("%w, but %s is not a directory", ErrOneFile, s.Path)
 	}
 	_, err = os.Stat(s.Path) // a lease would create the directory of a mistyped path
 	if b, ok := ParseName(filepath.Base(s.Path)); ok && err == nil {

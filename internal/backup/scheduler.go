@@ -227,7 +227,8 @@ func (s *Scheduler) handOverIfClockIsWrong() {
 		return
 	}
 	s.handedOver = time.Now()
-	s.log.Warn("handing over the leadership, because backups need a right clock", "error", s.member.TransferLeadership())
+	s.log.Warn("handing over the leadership, because backups need a correct clock",
+		"error", s.member.TransferLeadership())
 }
 
 // runWithoutDestination is all the work of a member that makes no backups.

@@ -31,7 +31,7 @@ func newCommand(c subcommand.CLI) *cobra.Command {
 		case opt.Members < 3:
 			return c.UsageError("--members is %d; at least 3 are needed, so that one can be killed", opt.Members)
 		case !slices.Contains([]string{"memory", "pebble"}, opt.Store):
-			return c.UsageError("--store is %q; use memory or pebble", opt.Store)
+			return c.UsageError(`--store is %q; use "memory" or "pebble"`, opt.Store)
 		case opt.Input != "" && opt.Key == "":
 			return c.UsageError("use --key to name the key column of %s", opt.Input)
 		case opt.Input == "" && opt.Key == "":

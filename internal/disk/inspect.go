@@ -98,7 +98,7 @@ func readMetas(r io.ReaderAt, size int64) (boltMeta, error) {
 	case m.txid != old.txid+1 || first.txid%2 != 0 || first.pageSize != second.pageSize:
 		return m, fmt.Errorf("meta pages are of commits %d and %d: %w", first.txid, second.txid, ErrDamaged)
 	case m.pages > uint64(size)/m.pageSize:
-		return m, fmt.Errorf("the file has %d bytes but needs %d pages of %d, so its end is missing: %w",
+		return m, fmt.Errorf("the file is %d bytes but needs %d pages of %d, so its end is missing: %w",
 			size, m.pages, m.pageSize, ErrDamaged)
 	}
 	return m, nil

@@ -94,7 +94,7 @@ func (s *Scratch) checkSpace(size int64) error {
 	}
 	free, total := int64(space.Bavail)*int64(space.Bsize), int64(space.Blocks)*int64(space.Bsize)
 	if free < min(size, MaxReserveBytes) || os.Getenv("KUBERNETES_SERVICE_HOST") != "" && causesEviction(size, free, total) {
-		return fmt.Errorf("the file has %d MiB, and its disk has only %d MiB left", size>>20, free>>20)
+		return fmt.Errorf("the file is %d MiB, and its disk has only %d MiB left", size>>20, free>>20)
 	}
 	s.checkedBytes = size + scratchMemoryBytes
 	return nil

@@ -79,7 +79,7 @@ func (t *trial) refuseIfBroken(ctx context.Context) error {
 		return err
 	}
 	if why := t.whyBroken(p); why != "" {
-		err = fmt.Errorf("%w: the program of member %s does not fit its stored states: %s", ErrTypes, t.ID, why)
+		err = fmt.Errorf("%w: the program of member %s is incompatible with its stored states: %s", ErrTypes, t.ID, why)
 		t.Engine.Fail(err)
 	}
 	return err
@@ -96,8 +96,9 @@ func (t *trial) whyBroken(p *membership.Placement) string {
 	for _, b := range found.report.Disputes {
 		mayRollBack := t.types()[b.Type].SchemaVersion > p.Schemas[b.Type]
 		if p.Cluster() < upgrade.Trials && p.Enforces(b.Type, b.Index) && mayRollBack {
-			return fmt.Sprintf("it finds other values than index %s of type %s has; give the index a new name, "+
-				"or first run `cluster upgrade finalize`, after which it can be rebuilt", b.Index, b.Type)
+			return fmt.Sprintf("its index function disagrees with the stored index %s of type %s; "+
+				"give the index a new name, or first run `cluster upgrade finalize`, after which it can be rebuilt",
+				b.Index, b.Type)
 		}
 	}
 	return ""
@@ -116,7 +117,7 @@ func (t *trial) CheckIndex(ctx context.Context, typ, index string) error {
 	isDisputed := slices.Contains(t.result.Load().report.DisputesIn(p), p.BuildOf(typ, index).Build)
 	// Cluster version 1 has no rebuilds. An index that was wrong before the upgrade would stay unavailable.
 	if p.Cluster() >= upgrade.Trials && p.Enforces(typ, index) && isDisputed {
-		return fmt.Errorf("the program of member %s finds other values than the index has, "+
+		return fmt.Errorf("the index function of member %s disagrees with the stored index, "+
 			"which is rebuilt when its rollout is final; see: cluster index status", t.ID)
 	}
 	return nil

@@ -207,7 +207,8 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 		return fmt.Errorf("member %s, version %d: %w", peer.Member, p.Version, transport.ErrUnlisted)
 	}
 	if class >= transport.ClassMessages && class <= transport.ClassBulk && !h.joined(p) {
-		return fmt.Errorf("member %s takes no messages yet, version %d: %w", h.ID, p.Version, transport.ErrUnlisted)
+		return fmt.Errorf("member %s does not accept messages yet, version %d: %w",
+			h.ID, p.Version, transport.ErrUnlisted)
 	}
 	if class == transport.ClassMessages { // take a clock baseline, so that the delay of the first message can be measured
 		h.delays.measure(peer.Member, peer.Start, protocol.Time(peer.Clock), h.Engine.Now())

@@ -52,6 +52,6 @@ func (c *checks) minority(servers []coordinator.Server) string {
 	}
 	return fmt.Sprintf("there is no leader, because %d of %d voters cannot be reached: start %s again. "+
 		"If they run, check the network, and that their data directories are mounted. "+
-		"If they were replaced while this member was away, name a member that runs in its retry_join. "+
+		`If they were replaced while this member was away, list a running member in its "retry_join". `+
 		"If they are lost permanently, run: cluster operator recover", len(lost), voters, strings.Join(lost, ", "))
 }

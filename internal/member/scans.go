@@ -126,7 +126,7 @@ func (e *env) answerScan(ctx context.Context, q *protocol.Request) ([]byte, erro
 // answerPoll answers requestChanges.
 func (e *env) answerPoll(ctx context.Context, q changesQuery) ([]byte, error) {
 	if n := len(q.Prefix.Type) + len(q.Prefix.Name); n > 2*protocol.DefaultName { // the prefix is kept for a while
-		return nil, fmt.Errorf("the prefix of a poll has %d bytes, which no key can have", n)
+		return nil, fmt.Errorf("the prefix of a poll is %d bytes, which is longer than any key", n)
 	}
 	batch := e.Changes.Poll(ctx, q.Prefix, q.After)
 	if q.Sender != "" && q.Sender != e.ID { // after the wait, so that a new ban counts; the sender has run its own

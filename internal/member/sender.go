@@ -83,7 +83,7 @@ func (c *sender) handleSendError(m protocol.Message, now protocol.Time, err erro
 		case errors.Is(err, transport.ErrTooBig):
 			// The call may have run, so the caller must not be told that it was rejected.
 			m.Body = &protocol.Answer{ID: b.ID, Result: protocol.Result{Code: protocol.CodeApp, AppCode: protocol.AppUnknown,
-				Version: b.Result.Version, Text: "the answer is not told: " + err.Error()}}
+				Version: b.Result.Version, Text: "the answer cannot be sent: " + err.Error()}}
 			c.Send([]protocol.Message{m}, now, false)
 		case errors.Is(err, transport.ErrBusy) && len(b.Result.Body) > 0:
 			// Without its body the answer may fit, and the caller need not wait for its deadline.

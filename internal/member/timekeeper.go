@@ -95,10 +95,11 @@ func (k *timekeeper) compare(p *membership.Placement) {
 	k.Clock.state.Store(s)
 	switch wasWrong := old != nil && old.isWrong; {
 	case s.isWrong && !wasWrong:
-		k.Logger.Error("the clock is wrong, so this member goes by the cluster time and others own its keys: correct the clock",
+		k.Logger.Error("the clock is wrong, so this member uses the cluster time and others own its keys: "+
+			"correct the clock",
 			"member", k.ID, "offset", s.own.Sub(s.cluster).Round(time.Second))
 	case !s.isWrong && wasWrong:
-		k.Logger.Info("the clock is right again", "member", k.ID)
+		k.Logger.Info("the clock is correct again", "member", k.ID)
 	}
 }
 

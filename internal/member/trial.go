@@ -305,8 +305,8 @@ func (t *trial) publish(f *host.Findings) membership.Trial {
 	for _, b := range r.report.Disputes {
 		isNew := !slices.Contains(old.report.Disputes, b)
 		if isNew && t.Placement().BuildOf(b.Type, b.Index).Build == b { // a stale copy may be in an earlier build
-			t.Logger.Warn("this program finds other values than an index has stored; "+
-				"it is rebuilt when the rollout is final, but not before cluster version 2",
+			t.Logger.Warn("an index function of this program disagrees with the stored index, which "+
+				"is rebuilt when the rollout is final, but not before cluster version 2",
 				"member", t.ID, "type", b.Type, "index", b.Index)
 		}
 	}

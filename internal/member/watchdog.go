@@ -115,7 +115,7 @@ func (g *supervisor) checkStall(s *stalls) error {
 		g.Logger.Error("this member cannot serve: others take its keys over until that has ended",
 			"member", g.ID, "reason", what, "elapsed", took)
 		if loop {
-			g.Logger.Error("what all goroutines do while the engine's loop stands still", "member", g.ID, "stacks", stacks())
+			g.Logger.Error("goroutine dump of the stalled engine loop", "member", g.ID, "stacks", stacks())
 		}
 		g.reachability.setStalled(true)
 	case hangs && took < minStallTimeout:

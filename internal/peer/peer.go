@@ -137,7 +137,7 @@ func (m *Mux) Authorize(sender string, roles Role, kind uint8, payload []byte) e
 	if r.from&(roles|Anyone) != 0 || r.from&Subject != 0 && sender != "" && r.isAbout(payload, sender) {
 		return nil
 	}
-	return fmt.Errorf("request %q of member %s: %w; it is taken only from %s", r.name, sender, ErrDenied, r.from)
+	return fmt.Errorf("request %q of member %s: %w; it is accepted only from %s", r.name, sender, ErrDenied, r.from)
 }
 
 // Answer runs the handler of a request. It is the Destination of a member's requests to itself.

@@ -57,7 +57,7 @@ func (r *Revoked) read() (*revoked, error) {
 		return nil, fmt.Errorf("tls.revoked_file: %w", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("tls.revoked_file: %w; the file may be empty, but it has to be there", err)
+		return nil, fmt.Errorf("tls.revoked_file: %w; the file may be empty, but it must exist", err)
 	}
 	l := &revoked{text: content, members: map[string]bool{}, serials: map[string]bool{}}
 	for i, line := range strings.Split(content, "\n") {
@@ -131,7 +131,7 @@ func (r *Revoked) Follow(ctx context.Context, recheck func()) {
 		case err == nil:
 			logged = ""
 		case logged != err.Error():
-			r.log.Error("the list of revoked members cannot be read; the one before holds", "error", err)
+			r.log.Error("the list of revoked members cannot be read; the previous list stays in use", "error", err)
 			logged = err.Error()
 		}
 		recheck()

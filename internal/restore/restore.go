@@ -193,7 +193,7 @@ func (r *restorer) plan() error {
 	r.result.Pause = r.planPause()
 	r.result.Before = p.Delivery
 	if r.result.Pause != nil && p.Delivery.MixesSnapshots(r.result.Pause.RunningRestore) {
-		return &RefusedError{Reason: "this new cluster has a part of another snapshot, whose work would run again",
+		return &RefusedError{Reason: "this new cluster contains part of another snapshot, whose work would run again",
 			Remedy: "finish the restore of that snapshot, or form another cluster"}
 	}
 	return nil

@@ -76,7 +76,7 @@ func (s *Summary) Flaw() error {
 	case s.Uncoordinated:
 		return &FlawError{"was saved without a leader, so " + UncoordinatedRisk}
 	case len(s.Restoring) > 0:
-		return &FlawError{"was saved during a restore, and may have half of it"}
+		return &FlawError{"was saved during a restore, and may contain only part of it"}
 	case s.needsRecords && !slices.Contains(s.SavedTypes, protocol.OutcomeType): // Chainmail 0.1.0, with --type
 		return &FlawError{"lacks some outcomes of idempotency keys, so their calls may run again"}
 	}

@@ -162,7 +162,7 @@ func (c *CSV) isHeader(all []string) bool {
 
 // pickCells returns those cells of a record that have a column. The others must be empty.
 func (c *CSV) pickCells(all []string) ([]string, error) {
-	const hint = "quote cells that contain the separator, and delete lines that are no rows"
+	const hint = "quote cells that contain the separator, and delete lines that are not rows"
 	if c.width == 0 {
 		c.width = len(all)
 		c.widthLine = c.line
@@ -176,7 +176,8 @@ func (c *CSV) pickCells(all []string) ([]string, error) {
 		all[at] = ""
 	}
 	if at := slices.IndexFunc(all, func(cell string) bool { return cell != "" }); at >= 0 {
-		return nil, textio.Errorf(c.lines.Name, c.line, "cell %d has %.40q, but the header has no name for it; name it, or %s",
+		return nil, textio.Errorf(c.lines.Name, c.line,
+			"cell %d contains %.40q, but the header has no name for it; name it, or %s",
 			at+1, all[at], hint)
 	}
 	// Even a spare cell that is empty may have been pushed there by a separator within a value.

@@ -48,11 +48,12 @@ func (f *field) observe(cell sample, separator string) error {
 	}
 	r, err := readCell(f.Kind, cell.text)
 	if err != nil {
-		return fmt.Errorf("column %q has %.40q, which is %w", f.header, cell.text, err)
+		return fmt.Errorf("column %q contains %.40q, which is %w", f.header, cell.text, err)
 	}
 	for i, value := range r {
 		if earlier := f.excluding[1-i]; value == "" && earlier.line > 0 {
-			return fmt.Errorf("column %q has %.40q, but %.40q in line %d; spell all in one way", f.header, cell.text, earlier.text, earlier.line)
+			return fmt.Errorf("column %q contains %.40q, but %.40q in line %d; use one format for all",
+				f.header, cell.text, earlier.text, earlier.line)
 		} else if value == "" {
 			f.excluding[i] = cmp.Or(f.excluding[i], cell)
 		}
@@ -93,14 +94,15 @@ var usualSeparators = [...]string{",", ";"}
 // checkSettled returns a cell that still has two meanings after all were observed, and the error for it.
 // shown is like f.showing, for all columns of the file.
 func (f *field) checkSettled(shown [2]sample, separator string) (sample, error) {
-	const fixNumbers = "leave out thousands separators, or give one number another count of decimals than three"
+	const fixNumbers = "leave out thousands separators, or write one number with more or fewer than three decimals"
 	if f.ambiguous.line > 0 && f.excluding == [2]sample{} {
 		fix := fixNumbers
 		if f.Kind == schema.Time {
 			fix = "write dates as YYYY-MM-DD"
 		}
 		r, _ := readCell(f.Kind, f.ambiguous.text) // observe has seen no error
-		return f.ambiguous, fmt.Errorf("column %q has %.40q, which may be %s or %s, and no other row shows which; %s",
+		return f.ambiguous, fmt.Errorf("column %q contains %.40q, which may be %s or %s, "+
+			"and no other row shows which; %s",
 			f.header, f.ambiguous.text, r[0], r[1], fix)
 	}
 	if f.doubtful.line == 0 || f.showing != [2]sample{} {
@@ -115,10 +117,12 @@ func (f *field) checkSettled(shown [2]sample, separator string) (sample, error) 
 	case isLikely:
 		return sample{}, nil
 	case f.Kind == schema.Integer:
-		return f.doubtful, fmt.Errorf("column %q has %.40q, which may be a fraction; write only the digits of an integer",
+		return f.doubtful, fmt.Errorf("column %q contains %.40q, which may be a fraction; "+
+			"write only the digits of an integer",
 			f.header, f.doubtful.text)
 	default:
-		return f.doubtful, fmt.Errorf("column %q has %.40q, which may be %s or %s, because line %d has %.40q; %s",
+		return f.doubtful, fmt.Errorf("column %q contains %.40q, which may be %s or %s, "+
+			"because line %d contains %.40q; %s",
 			f.header, f.doubtful.text, r[0], r[1], other.line, other.text, fixNumbers)
 	}
 }
@@ -129,7 +133,8 @@ func (f *field) notes() (notes []string) {
 		notes = append(notes, fmt.Sprintf("column %q has no time zone in %v; UTC is used", f.header, f.zoneless))
 	}
 	if f.valueless.count > 0 {
-		notes = append(notes, fmt.Sprintf("column %q has NA or NULL in %v; that is read as an empty cell", f.header, f.valueless))
+		notes = append(notes, fmt.Sprintf("column %q contains NA or NULL in %v; that is read as an empty cell",
+			f.header, f.valueless))
 	}
 	return notes
 }

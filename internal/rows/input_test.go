@@ -20,9 +20,9 @@ func TestLargeRowIsRefusedBeforeItIsConverted(t *testing.T) {
 		want          string
 		maxMiB        int
 	}{
-		{"_key,Name\na,", "\x01", 60 * mib, "f:2: the line has more than", 128},
-		{`{"key":"a","state":{"Name":"`, "x", 60 * mib, "f:1: the line has more than", 100},
-		{"_key,Name\na,", "\x01", 5 * mib, "f:2: as JSON, the row has more than", 64},
+		{"_key,Name\na,", "\x01", 60 * mib, "f:2: the line exceeds", 128},
+		{`{"key":"a","state":{"Name":"`, "x", 60 * mib, "f:1: the line exceeds", 100},
+		{"_key,Name\na,", "\x01", 5 * mib, "f:2: as JSON, the row exceeds", 64},
 	} {
 		in := Input{Name: "f", Progress: func(int) {}, Note: func(string) {},
 			Reader: io.MultiReader(strings.NewReader(x.start), io.LimitReader(filler(x.filler[0]), x.bytes))}

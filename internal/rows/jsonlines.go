@@ -38,7 +38,7 @@ func (j *JSONLines) Next(v any) (line int, err error) {
 	first := j.peek()
 	line = lines.Number
 	if first > ' ' && first != '{' {
-		return line, textio.Errorf(lines.Name, line, "each line must have one JSON object, but %s", notObject(first))
+		return line, textio.Errorf(lines.Name, line, "each line must contain one JSON object, but %s", notObject(first))
 	}
 	err = j.decoder.Decode(v)
 	switch {
@@ -121,7 +121,7 @@ func (f *lineFeed) Read(p []byte) (int, error) {
 	f.rest = f.rest[n:]
 	f.objectBytes += n
 	if f.objectBytes > f.maxBytes+len("\r\n") {
-		return 0, fmt.Errorf("it has more than %d bytes", f.maxBytes)
+		return 0, fmt.Errorf("it exceeds %d bytes", f.maxBytes)
 	}
 	return n, nil
 }

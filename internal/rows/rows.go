@@ -65,9 +65,9 @@ func checkSizes(r *transfer.Record, name string, maxValue int) error {
 	case r.Key == "":
 		return textio.Errorf(name, r.Line, "the key is empty")
 	case len(r.Key) > maxKey:
-		return textio.Errorf(name, r.Line, "the key has %d bytes; at most %d are allowed", len(r.Key), maxKey)
+		return textio.Errorf(name, r.Line, "the key is %d bytes; at most %d are allowed", len(r.Key), maxKey)
 	case len(r.Value) > maxValue:
-		return textio.Errorf(name, r.Line, "the row has %d bytes; at most %d are allowed", len(r.Value), maxValue)
+		return textio.Errorf(name, r.Line, "the row is %d bytes; at most %d are allowed", len(r.Value), maxValue)
 	}
 	return nil
 }

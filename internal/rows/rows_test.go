@@ -104,15 +104,15 @@ func TestCSVKeepsOrRefuses(t *testing.T) {
 		"id,b,b\n1,2,3\n":                      `f:1: column "b" occurs twice`,
 		"ID,Id\n1,2\n":                         `f:1: column "id" occurs twice`,
 		"id,b\n\"x\ny\",2\n1\n":                "f:4: the row has too few cells",
-		"id,b,\n1,2,5\n":                       `f:2: cell 3 has "5", but the header has no name for it`,
+		"id,b,\n1,2,5\n":                       `f:2: cell 3 contains "5", but the header has no name for it`,
 		"id,b,c\n1,2,\n2,2,5,\n":               "f:3: the row has 4 cells, and line 2 has 3",
 		"id,b\n1,2\n1,\"3\n2,4\n":              "f:3: a quote is not closed",
 		"id,b\n1,\"a\n2,\"b\"\n":               "f:2: cell 2 has text after its closing quote in line 3",
 		"id,b\n1,2\n3,4\n1 ,5\n":               `f:4: key "1" is already in line 2`,
 		"id\n" + strings.Repeat(",", maxCells): "f:2: the row has more than 262144 cells",
 		"id,b\n,2\n":                           "f:2: the key is empty",
-		"id,b\n" + strings.Repeat("k", 1025) + ",2\n":  "f:2: the key has 1025 bytes",
-		"id,b\nk," + strings.Repeat("v", 1<<20) + "\n": "f:2: the row has",
+		"id,b\n" + strings.Repeat("k", 1025) + ",2\n":  "f:2: the key is 1025 bytes",
+		"id,b\nk," + strings.Repeat("v", 1<<20) + "\n": "f:2: the row is",
 	} {
 		if got, _ := readCSV(strings.NewReader(src)); !strings.Contains(got, want) {
 			t.Errorf("%.40q: got %.200s, want %s", src, got, want)
@@ -146,16 +146,16 @@ func TestExportFiles(t *testing.T) {
 		`{"key":"\ud83d\ude00","value":"\\ud800"}`:        `1:😀=\ud800 `,
 		a + "\n\n" + `{"key":"a","value":"2"}`:            `f:3: key "a" is already in line 1`,
 		a + "\n{\"key\":\"B\xe4r\",\"value\":\"\"}":       "f:2: the text is not valid UTF-8",
-		a + "\n" + `{"key":"\ud83d","value":""}`:          "f:2: a string has half of a surrogate pair",
+		a + "\n" + `{"key":"\ud83d","value":""}`:          "f:2: a string contains half of a surrogate pair",
 		a + "\n\n" + `{"key":"b","value":"2","ttl":"1h"}`: `f:3: unknown field "ttl"`,
-		`{"key":"b","value":"","expires":"2030-01-01"}`:   `f:1: "2030-01-01" is no time such as "2024-12-31T23:59:00Z"`,
+		`{"key":"b","value":"","expires":"2030-01-01"}`:   `f:1: "2030-01-01" is not a time such as "2024-12-31T23:59:00Z"`,
 		a + "\n" + `{"key":"b","val`:                      "f:2: the file ends within this object",
 		`{"key":"b",` + "\n" + a:                          "f:1: in the object up to line 2: invalid character",
 		`{"key":"b","value":2}`:                           `f:1: a number does not fit`,
-		`{"key":"b"}`:                                     "f:1: either value or value_base64",
-		"[\n" + a + "\n]":                                 "f:1: each line must have one JSON object, but this is an array",
-		a + ",\n" + b:                                     "f:1: each line must have one JSON object, but this one has a comma",
-		a + "\nnull":                                      "f:2: each line must have one JSON object",
+		`{"key":"b"}`:                                     `f:1: either "value" or "value_base64"`,
+		"[\n" + a + "\n]":                                 "f:1: each line must contain one JSON object, but this is an array",
+		a + ",\n" + b:                                     "f:1: each line must contain one JSON object, but this one has a comma",
+		a + "\nnull":                                      "f:2: each line must contain one JSON object",
 		"_key,_expires\n":                                 "--csv",
 		"id,b\n":                                          "--key",
 	} {
@@ -174,10 +174,10 @@ func (e endless) Read(p []byte) (int, error) {
 
 func TestReadingStopsAtTheLimit(t *testing.T) {
 	for _, x := range [][3]string{
-		{"id,b\n1,", "x", "f:2: the line has more than 2097152 bytes"},
+		{"id,b\n1,", "x", "f:2: the line exceeds 2097152 bytes"},
 		{"id,b\n1,\"2\n", "3,4444444444444444\n", "f:2: a quote is not closed within"},
-		{`{"key":"`, "x", "f:1: the line has more than 8388608 bytes"},
-		{`{"key":[`, `"` + strings.Repeat("x", 100) + "\",\n", "it has more than 8388608 bytes"},
+		{`{"key":"`, "x", "f:1: the line exceeds 8388608 bytes"},
+		{`{"key":[`, `"` + strings.Repeat("x", 100) + "\",\n", "it exceeds 8388608 bytes"},
 	} {
 		in, got := io.MultiReader(strings.NewReader(x[0]), endless(x[1])), ""
 		if x[0][0] == '{' {

@@ -34,18 +34,18 @@ func readCell(kind schema.Kind, cell string) (r readings, err error) {
 	case schema.Integer:
 		r = readNumber(text)
 		r = readings{withoutFraction(r[0]), withoutFraction(r[1])}
-		want = "no integer; write all its digits, without a fraction, an exponent or a unit"
+		want = "not an integer; write all its digits, without a fraction, an exponent or a unit"
 	case schema.Number:
 		r = readNumber(text)
-		want = "no number; write it as in 1234.5, without a unit"
+		want = "not a number; write it as in 1234.5, without a unit"
 	case schema.Boolean:
 		r = both(booleans[strings.ToLower(text)])
 		want = "neither true nor false"
 	case schema.Time:
 		r = readTime(text)
-		want = "no date; write it as in 2024-12-31 or 2024-12-31T23:59:00+01:00"
+		want = "not a date; write it as in 2024-12-31 or 2024-12-31T23:59:00+01:00"
 		if r == (readings{}) && shortYear.MatchString(text) {
-			want = "no date, because it has no century; write the year with four digits"
+			want = "not a date, because it has no century; write the year with four digits"
 		}
 	default:
 		if err := codec.ReadJSON([]byte(cell), new(json.RawMessage)); err != nil {

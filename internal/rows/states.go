@@ -52,7 +52,7 @@ func FromTable(in *Table, name string) iter.Seq2[transfer.Record, error] {
 		needsNoCells := row.State != nil || row.Entry != nil
 		switch {
 		case row.Key != "" || !row.Expires.IsZero() || row.Schema != nil || needsNoCells && !isBlank(t.State):
-			return line, textio.Errorf(name, line, "the column _more contradicts the other columns")
+			return line, textio.Errorf(name, line, `the "_more" column contradicts the other columns`)
 		case needsNoCells:
 		case t.State == nil:
 			row.State = json.RawMessage("{}")
@@ -117,7 +117,7 @@ func (a *awaitedEntries) advance(line int, row *transfer.Row) error {
 	key := row.Name().String()
 	if row.Entry == nil {
 		if row.State == nil {
-			return errors.New(`the line has neither "state" nor "entry"; the fields of a key belong into "state"`)
+			return errors.New(`the line has neither "state" nor "entry"; the fields of a key belong in "state"`)
 		}
 		*a = awaitedEntries{line, key, maps.Clone(row.Logs)}
 		return nil

@@ -137,7 +137,7 @@ func (t *Table) observeRows(progress func(n int)) (faults transfer.Faults) {
 			}
 			jsonBytes += f.jsonBytes(text)
 			if jsonBytes > host.MaxRowBytes {
-				err = fmt.Errorf("as JSON, the row has more than %d bytes", host.MaxRowBytes)
+				err = fmt.Errorf("as JSON, the row exceeds %d bytes", host.MaxRowBytes)
 			} else {
 				err = f.observe(sample{line, text}, t.in.separator)
 			}
@@ -170,7 +170,8 @@ func (t *Table) matchColumns(columns []column) error {
 		case len(found) == 0:
 			unknown = append(unknown, header)
 		case len(found) > 1:
-			return fmt.Errorf("column %.100q may be each of the fields %q; spell it like one of them", header, headersOf(found))
+			return fmt.Errorf("column %.100q could be any of the fields %q; spell it like one of them",
+				header, headersOf(found))
 		case isMatched(found[0]):
 			return fmt.Errorf("two columns are for %q; delete one", found[0].header)
 		default:

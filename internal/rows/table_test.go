@@ -88,27 +88,27 @@ func TestTableReadsWhatIsUnambiguous(t *testing.T) {
 		",|name|'=1":                       `"'=1"`,
 		`,|nick|""`:                        `""`,
 
-		";|price|7|1.234":            `f:3: column "price" has "1.234", which may be 1.234 or 1234`,
+		";|price|7|1.234":            `f:3: column "price" contains "1.234", which may be 1.234 or 1234`,
 		`,|price|"1,234"`:            "which may be 1234 or 1.234",
-		";|price|2,5|2.5":            `f:3: column "price" has "2.5", but "2,5" in line 2`,
-		";|price|1,23,4":             "is no number",
-		",|price|5%":                 "is no number",
-		",|price|-":                  "is no number",
-		",|price|NaN":                "is no number",
+		";|price|2,5|2.5":            `f:3: column "price" contains "2.5", but "2,5" in line 2`,
+		";|price|1,23,4":             "is not a number",
+		",|price|5%":                 "is not a number",
+		",|price|-":                  "is not a number",
+		",|price|NaN":                "is not a number",
 		",|count|1.000":              "which may be 1 or 1000",
 		",|count|1.234":              "may be a fraction",
 		";|count|1,234":              "may be a fraction",
 		"\t|count|1.234":             "may be a fraction",
-		";|count|2,5":                "is no integer",
-		",|count|1.23457E+18":        "is no integer",
+		";|count|2,5":                "is not an integer",
+		",|count|1.23457E+18":        "is not an integer",
 		",|active|2":                 "neither true nor false",
-		",|born|1/2/2024|3/4/2024":   `f:2: column "born" has "1/2/2024", which may be "2024-01-02T00:00:00Z" or ` + day,
+		",|born|1/2/2024|3/4/2024":   `f:2: column "born" contains "1/2/2024", which may be "2024-01-02T00:00:00Z" or ` + day,
 		",|born|13/2/2024|2/13/2024": `but "13/2/2024" in line 2`,
 		",|born|1/13/24":             "write the year with four digits",
-		",|born|2024-02-30":          "is no date",
-		",|born|45323":               "is no date",
-		",|born|2024-02-01 9:00 CST": "is no date",
-		",|tags|a":                   `f:2: column "tags" has "a", which is not JSON`,
+		",|born|2024-02-30":          "is not a date",
+		",|born|45323":               "is not a date",
+		",|born|2024-02-01 9:00 CST": "is not a date",
+		",|tags|a":                   `f:2: column "tags" contains "a", which is not JSON`,
 		",|age,expires|7,":           `f:1: the type has no fields for the columns ["age" "expires"]`,
 		",|name,NAME|a,b":            `f:1: two columns are for "name"`,
 	} {
@@ -118,7 +118,7 @@ func TestTableReadsWhatIsUnambiguous(t *testing.T) {
 			src += "a" + parts[0] + cell + "\n"
 		}
 		objects, _, err := readTable(src, "k", people)
-		if err != nil && (len(want) < len("is no date") || !strings.Contains(err.Error(), want)) ||
+		if err != nil && (len(want) < len("is not a date") || !strings.Contains(err.Error(), want)) ||
 			err == nil && objects[0] != `{"key":"a","state":{"`+parts[1]+`":`+want+"}}" {
 			t.Errorf("%s: got %s, %v, want %s", cells, objects, err, want)
 		}
@@ -133,10 +133,10 @@ func TestTableAssumesNoDecimalMarkAgainstOtherColumns(t *testing.T) {
 		"k,price,count\na,\"2,5\",1.234": `"count":1234`,
 		"k,price,count\na,1.234,7.0":     `"price":1.234`,
 
-		"k;price;count\na;2,5;1,234":            `f:2: column "count" has "1,234", which may be a fraction`,
-		"k;count;price\na;1.234;\nb;;2.5":       `f:2: column "count" has "1.234", which may be a fraction`,
+		"k;price;count\na;2,5;1,234":            `f:2: column "count" contains "1,234", which may be a fraction`,
+		"k;count;price\na;1.234;\nb;;2.5":       `f:2: column "count" contains "1.234", which may be a fraction`,
 		"k,price,count\na,\"2,5\",\"1,234\"":    "may be a fraction",
-		"k,price,count\na,1.234,\nb,,1.000.000": `f:2: column "price" has "1.234", which may be 1.234 or 1234, because line 3 has`,
+		"k,price,count\na,1.234,\nb,,1.000.000": `f:2: column "price" contains "1.234", which may be 1.234 or 1234, because line 3 has`,
 	} {
 		if objects, _, err := readTable(src, "k", people); !strings.Contains(fmt.Sprint(objects, err), want) {
 			t.Errorf("%q: got %s, %v, want %s", src, objects, err, want)
@@ -147,7 +147,7 @@ func TestTableAssumesNoDecimalMarkAgainstOtherColumns(t *testing.T) {
 func TestTableNamesSeveralBadRows(t *testing.T) {
 	_, _, err := readTable("k,count,born\na,1,\n"+strings.Repeat("b,x,y\nc,2,\n", 2*transfer.MaxFaults), "k", people)
 	faults, _ := errors.AsType[transfer.Faults](err)
-	if len(faults) != transfer.MaxFaults || !strings.HasPrefix(faults[1].Error(), `f:5: column "count" has "x"`) {
+	if len(faults) != transfer.MaxFaults || !strings.HasPrefix(faults[1].Error(), `f:5: column "count" contains "x"`) {
 		t.Errorf("got %v, want the first cells of the first %d bad rows", err, transfer.MaxFaults)
 	}
 }
@@ -157,7 +157,7 @@ func TestTableMatchesColumnsToFields(t *testing.T) {
 	want := []string{`{"key":"007","expires":"2030-01-01T00:00:00Z","state":{"id":7,"nick":null}}`}
 	wantNotes := "the header is in line 2; what is above it is skipped\nthe column without a name is skipped\n" +
 		`the fields ["name" "@note" "active" "born" "tags" "data"] have no column, so they become zero` + "\n" +
-		`column "price" has NA or NULL in line 3; that is read as an empty cell` + "\n" +
+		`column "price" contains NA or NULL in line 3; that is read as an empty cell` + "\n" +
 		`column "_expires" has no time zone in line 3; UTC is used`
 	if err != nil || !reflect.DeepEqual(objects, want) || notes != wantNotes {
 		t.Errorf("got %s, %q, %v, want %s, %q", objects, notes, err, want, wantNotes)
@@ -180,7 +180,7 @@ func TestTableMatchesNamesOfSeveralWords(t *testing.T) {
 		"First Name": `{"FirstName":"x"}`,
 		"FIRST-NAME": `{"FirstName":"x"}`,
 		"Email":      `{"Email":"x"}`,
-		"email":      `may be each of the fields ["EMail" "Email"]`,
+		"email":      `could be any of the fields ["EMail" "Email"]`,
 	} {
 		if objects, _, err := readTable("k,"+header+"\na,x\n", "k", l); !strings.Contains(fmt.Sprint(objects, err), want) {
 			t.Errorf("%s: got %s, %v, want %s", header, objects, err, want)
@@ -262,7 +262,7 @@ func TestTableWriterKeepsOrRefuses(t *testing.T) {
 		{name, `{"key":"a","state":{"name":null}}`, `null does not fit the column "name"`},
 		{name, `{"key":"a","expires":5}`, "5 does not fit"},
 		{name, `{"key":"a","state":{"age":7}}`, `no column for ["age"]`},
-		{name, `{"key":"a","state":"not shown"}`, "is no object"},
+		{name, `{"key":"a","state":"not shown"}`, "is not an object"},
 	} {
 		file, err := writeTable(x.layout, x.object)
 		if err != nil {

@@ -38,7 +38,7 @@ func (t *TableWriter) Write(object []byte) error {
 	}
 	if text := outer["state"]; text != nil && t.columns[len(t.columns)-1].isInState {
 		if json.Unmarshal(text, &state) != nil || state == nil {
-			return fmt.Errorf("the state %.40s is no object, so it has no columns", text)
+			return fmt.Errorf("the state %.40s is not an object, so it has no columns", text)
 		}
 		delete(outer, "state")
 	}

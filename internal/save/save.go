@@ -143,7 +143,8 @@ func (j *job) save(ctx context.Context) (Result, error) {
 		return Result{}, errorx.Errorf(ErrNoLeader, "nothing was saved, because there is no leader")
 	default:
 		r.File = j.rescuePath()
-		r.Flaw = errorx.Errorf(ErrNoLeader, "%s was not saved, because there is no leader; %s has all keys, but after its restore %s",
+		r.Flaw = errorx.Errorf(ErrNoLeader,
+			"%s was not saved, because there is no leader; %s contains all keys, but after its restore %s",
 			j.Path, r.File, restore.UncoordinatedRisk)
 	}
 	j.saver.Count = r.Add
@@ -163,7 +164,7 @@ func (j *job) save(ctx context.Context) (Result, error) {
 	case err != nil:
 		return Result{}, err
 	case r.Flaw == nil && index.End.WasRestoring(""):
-		r.Flaw = errorx.Errorf(ErrRestoring, "%s was saved during a restore, and may have half of it", r.File)
+		r.Flaw = errorx.Errorf(ErrRestoring, "%s was saved during a restore, and may contain only part of it", r.File)
 	}
 	r.Head = j.saver.Head
 	r.Restoring = index.End.Restoring

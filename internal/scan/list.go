@@ -492,7 +492,8 @@ func (c *listAttempt) checkMajoritiesOf(typ string, counts func(id string, gains
 	if len(silent) == 0 || !pinned && c.covered(typ, counts) {
 		return nil
 	}
-	return retryLater("keys may be missing in the list, because too few of their replicas have answered: not %s",
+	return retryLater("keys may be missing from the list, because too few of their replicas have answered: "+
+		"no answer from %s",
 		strings.Join(silent, ", "))
 }
 

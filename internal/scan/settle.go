@@ -68,7 +68,8 @@ func (r *Scanner) settle(ctx context.Context, c *listAttempt, k protocol.Key, is
 		}
 	}
 	if err != nil {
-		return "", nil, retryLater("the replicas of %s have different states, and its owner does not tell which one is valid: %v", k, err)
+		return "", nil, retryLater("the replicas of %s have different states, "+
+			"and its owner does not report which one is valid: %v", k, err)
 	}
 	return "", nil, nil
 }
@@ -89,7 +90,7 @@ func (r *Scanner) settleExpiry(ctx context.Context, c *listAttempt, k protocol.K
 		x, err = r.Engine.Ask(ctx, protocol.Request{Key: k, Method: protocol.DueMethod})
 	}
 	if err != nil || x.Code != protocol.CodeOK && x.Code != protocol.CodeApp {
-		return "", nil, retryLater("%s may have expired, and its owner does not tell: %s", k, x.Text)
+		return "", nil, retryLater("%s may have expired, and its owner does not confirm it: %s", k, x.Text)
 	}
 	return r.settle(ctx, c, k, isBackup)
 }

@@ -58,7 +58,8 @@ func (r *blocks) next() (kind byte, body []byte, err error) {
 	}
 	n := binary.BigEndian.Uint32(head[1:])
 	if n > maximum {
-		return 0, nil, fmt.Errorf("%w: a block of kind %q has %d bytes; at most %d are possible", ErrDamaged, kind, n, maximum)
+		return 0, nil, fmt.Errorf("%w: a block of kind %q is %d bytes; at most %d are possible",
+			ErrDamaged, kind, n, maximum)
 	}
 	if body, err = r.read(int64(n)); err != nil {
 		return 0, nil, err

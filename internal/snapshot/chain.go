@@ -50,7 +50,7 @@ func openChain(f File, name string, dir Dir) (*Chain, error) {
 	for err == nil && c.oldest().Base != nil {
 		later := c.oldest()
 		if err = c.addBase(later, dir); err != nil {
-			err = fmt.Errorf("%s has only what changed since %s: %w", later.name, later.Base.File, err)
+			err = fmt.Errorf("%s contains only what changed since %s: %w", later.name, later.Base.File, err)
 		}
 	}
 	if err != nil {

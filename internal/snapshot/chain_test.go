@@ -237,7 +237,7 @@ func TestChainNeedsItsOwnFiles(t *testing.T) {
 	m.save("a", nil) // the same ID
 	expect("c", "a is not the file that it was based on")
 	delete(m.files, "a")
-	expect("c", "b has only what changed since a: file does not exist")
+	expect("c", "b contains only what changed since a: file does not exist")
 	m.files["b"] = c // it names itself as its base
 	expect("b", "b is the snapshot c, and b is needed")
 }

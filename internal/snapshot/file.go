@@ -196,9 +196,9 @@ func readHead(in *blocks) (h Head, _ error) {
 		return h, ErrShort
 	case format == retiredFormat:
 		return h, fmt.Errorf("%w: it has file format 1, which is older than commit 3b686522; "+
-			"restore it with the binary that has saved it, and copy the data through your program", ErrVersion)
+			"restore it with the binary that saved it, and copy the data through your program", ErrVersion)
 	case !slices.Contains([]string{formatOfVersion1, formatOfVersions2And3, formatWithIndex, formatWithRuns}, format):
-		return h, fmt.Errorf("%w: it has file format %q; use the version that has saved it, or a later one",
+		return h, fmt.Errorf("%w: it has file format %q; use the version that saved it, or a later one",
 			ErrVersion, strings.TrimSpace(format))
 	}
 	kind, b, err := in.next()
@@ -206,11 +206,11 @@ func readHead(in *blocks) (h Head, _ error) {
 	case err != nil:
 		return h, err
 	case kind != headKind || json.Unmarshal(b, &h) != nil:
-		return h, fmt.Errorf("%w: it has no head", ErrDamaged)
+		return h, fmt.Errorf("%w: it has no header", ErrDamaged)
 	case line != h.firstLine():
-		return h, fmt.Errorf("%w: its format does not fit cluster version %d", ErrDamaged, h.PageVersion())
+		return h, fmt.Errorf("%w: its format does not match cluster version %d", ErrDamaged, h.PageVersion())
 	case h.PageVersion() > upgrade.Supported().Newest:
-		return h, fmt.Errorf("%w: it has pages of cluster version %d, and this binary supports %s; "+
+		return h, fmt.Errorf("%w: it contains pages of cluster version %d, but this binary supports %s; "+
 			"use Chainmail %s or later", ErrVersion, h.PageVersion(), upgrade.Supported(), cmp.Or(h.Chainmail, "of the members"))
 	}
 	return h, nil
@@ -244,7 +244,7 @@ func parseEnd(b []byte, in *blocks) (e End, _ error) {
 		return e, fmt.Errorf("%w: the trailer does not match the content (checksum)", ErrDamaged)
 	}
 	if in.offset != in.size {
-		return e, fmt.Errorf("%w: there are more data after its end", ErrDamaged)
+		return e, fmt.Errorf("%w: there is more data after its end", ErrDamaged)
 	}
 	return e, nil
 }

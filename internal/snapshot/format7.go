@@ -102,7 +102,7 @@ func convert(k Key, hasMethod HasMethod) (Key, error) {
 	}
 	if err != nil {
 		return Key{}, fmt.Errorf("%w: key %s/%s cannot be converted from store format 7: %w; "+
-			"delete or repair that key with the binary that has saved it, and save again", ErrVersion, k.Type, k.Key, err)
+			"delete or repair that key with the binary that saved it, and save again", ErrVersion, k.Type, k.Key, err)
 	}
 	return out, nil
 }

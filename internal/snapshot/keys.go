@@ -136,7 +136,7 @@ func parseKeys(b []byte, maxKeys, maxPages int, reserve func(bytes int) error) (
 	pagesLeft := uint64(maxPages)
 	for r := binenc.NewReader(b); r.More(); {
 		if len(keys) == maxKeys {
-			return nil, fmt.Errorf("%w: a batch has more than %d keys", ErrDamaged, maxKeys)
+			return nil, fmt.Errorf("%w: a batch contains more than %d keys", ErrDamaged, maxKeys)
 		}
 		k, err := parseKey(&r, &pagesLeft, reserve)
 		if err != nil {

@@ -77,7 +77,7 @@ func NewSaver(p membership.Placement, o SaveOptions) (*Saver, error) {
 		return nil, fmt.Errorf("the cluster has version %d, and this binary supports %s", h.ClusterVersion, upgrade.Supported())
 	case base == nil:
 	case base.PageVersion() != h.ClusterVersion:
-		return nil, fmt.Errorf("%w: %s has pages of cluster version %d, and the cluster has version %d",
+		return nil, fmt.Errorf("%w: %s contains pages of cluster version %d, but the cluster has version %d",
 			ErrBaseVersion, o.BaseFile, base.PageVersion(), h.ClusterVersion)
 	case !base.hasIndex() && base.chain == nil:
 		return nil, fmt.Errorf("%w: %s must be read for that under cluster version %d", ErrBaseVersion, o.BaseFile, h.ClusterVersion)

@@ -49,9 +49,9 @@ func (l *problemList) addSchedule(f facts) {
 	const next = `give all members the same "backup" block, and restart them; to end backups, give them backup { to = "none" }`
 	switch {
 	case slices.Contains(unconfigured, f.Leader):
-		l.add(levelWarning, "backups have stopped: the leader "+f.Leader+" has no backup.to", next)
+		l.add(levelWarning, "backups have stopped: the leader "+f.Leader+" does not set backup.to", next)
 	case len(unconfigured) > 0:
-		l.add(levelNotice, "some voters have no backup.to, so backups stop while one of them is the leader: "+
+		l.add(levelNotice, "some voters do not set backup.to, so backups stop while one of them is the leader: "+
 			plural.List(unconfigured, ", "), next)
 	}
 }

@@ -44,8 +44,8 @@ var (
 	metricWaiting        = gauge("change_waiting_members", "Members whose report the active step waits for.")
 	metricMembers        = gauge("members", "Registered members, by state: standby, joining, active, leaving, draining or left.", "state")
 	metricDown           = gauge("members_down", "Members that do not answer the leader.")
-	metricGone           = gauge("members_gone", "Members that neither this one nor any that it reaches can reach.")
-	metricLost           = counter("members_lost_total", "Times that this member found another one gone.")
+	metricGone           = gauge("members_gone", "Members that are unreachable from this member and from all members that it can reach.")
+	metricLost           = counter("members_lost_total", "Times that this member's failure detector found another member gone.")
 	metricRefilling      = gauge("members_refilling", "Members that lost their copies and fetch them again.")
 	metricMissingMembers = gauge("ring_missing_members", "How many more members the ring needs for the largest replica count in use.")
 	metricStoreMissing   = gauge("members_store_missing", "Members that have started without a store that is still needed.")
@@ -54,9 +54,9 @@ var (
 	metricClock          = gauge("clock_seconds", "This member's wall clock, as Unix time.")
 	metricClockOffset    = gauge("clock_offset_seconds", "How far this member's wall clock is ahead of the cluster time.")
 	metricLeader         = gauge("raft_leader", "1 on the leader.")
-	metricLag            = gauge("raft_apply_lag", "Raft log entries that this member has but has not applied yet.")
+	metricLag            = gauge("raft_apply_lag", "Raft log entries that this member has stored but not yet applied.")
 	metricSkipped        = counter("raft_skipped_entries_total", "Raft log entries that were skipped.")
-	metricRaftRefused    = counter("raft_refused_total", "Connections and messages of other members that were not let through to Raft.")
+	metricRaftRefused    = counter("raft_refused_total", "Connections and messages of other members that were refused before they reached Raft.")
 	metricOld            = gauge("old_states",
 		"Keys that this member owns and whose state has an earlier schema version of its type.", "type")
 	metricCopies      = gauge("copies", "Keys of which this member stores a copy.")
@@ -65,7 +65,7 @@ var (
 	metricQueued      = gauge("queued_messages", "Messages that wait for their key.")
 	metricQueuedBytes = gauge("queued_bytes", "Bytes of the messages that wait for their key.")
 	metricAccount     = gauge("memory_account_bytes",
-		"What each account of the memory budget has used, and its limit.", "account", "value")
+		"Usage and limit of each account of the memory budget.", "account", "value")
 	metricAccountRefusals = counter("memory_account_refusals_total", "Times that an account of the memory budget had no room.", "account")
 	metricRefusals        = counter("refused_messages_total",
 		"Messages of other members that were refused because their sender had reached a limit: queue, "+
@@ -74,7 +74,7 @@ var (
 		"Calls that callers here and clients have made, by outcome: ok, or the code of the error. "+
 			"Without an HTTP API, counting begins with the first scrape.", "type", "method", "outcome")
 	metricRequestTime = declare("histogram", "request_seconds",
-		"Time until the caller had the answer.", "type", "method")
+		"Latency of calls, as their callers see it.", "type", "method")
 	metricPanics   = counter("handler_panics_total", "Handlers of actors that panicked.")
 	metricExpired  = counter("expired_keys_total", "Keys that were deleted here because their TTL had ended.")
 	metricAttempts = counter("message_attempts_total",
@@ -98,7 +98,7 @@ var (
 	metricRetries        = counter("store_retries_total", "Attempts to reach the store's database that failed and were retried.")
 	metricLiveBytes      = gauge("store_live_bytes", "Estimated size of the records in the store, without compression.")
 	metricDiskBytes      = gauge("store_disk_bytes", "Size of the files of the store.")
-	metricCompactionDebt = gauge("store_compaction_debt_bytes", "Estimate of what compactions have to rewrite to catch up.")
+	metricCompactionDebt = gauge("store_compaction_debt_bytes", "Estimated bytes that compactions must rewrite to catch up.")
 	metricDiskFree       = gauge("disk_free_bytes", "Free space of the store's file system; 0 if it has none.")
 	metricDiskCapacity   = gauge("disk_capacity_bytes", "Size of the store's file system; 0 if it has none.")
 	metricDiskReserve    = gauge("disk_reserve_bytes", "With less free space than this, this member stores no new data.")
@@ -114,12 +114,12 @@ var (
 	metricConnections = gauge("transport_connections", "Open connections of the transport.")
 	metricMemory      = gauge("memory_used_ratio",
 		"Share of the memory limit that is in use after a garbage collection; 0 without a limit.")
-	metricLimit  = gauge("limit", "Limits of this member, under their names in the block limits of config.hcl.", "limit")
+	metricLimit  = gauge("limit", `Limits of this member, under their names in the "limits" block of config.hcl.`, "limit")
 	metricSaving = gauge("memory_saving",
 		"Backpressure for lack of memory: 0 none, 1 new calls are refused, 2 also copies of gained ranges wait.")
 	metricLastBackup = gauge("backup_last_success_timestamp_seconds",
 		"When the newest good backup began, as Unix time; 0 if there is none. Only with backup.to.")
-	metricBackupInterval = gauge("backup_interval_seconds", "The setting backup.every. Only with backup.to.")
+	metricBackupInterval = gauge("backup_interval_seconds", "The backup.every setting. Only with backup.to.")
 	metricBackupFailing  = gauge("backup_failing", "1 if the last attempt to save or delete a backup has failed. Only with backup.to.")
 	metricBackupDamaged  = gauge("backup_damaged",
 		"1 if a file of the newest chain was found damaged or deleted in the last day, or no good backup has followed. Only with backup.to.")

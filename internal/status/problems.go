@@ -67,7 +67,7 @@ func (l *problemList) addRaft(f facts) {
 	if i := slices.IndexFunc(f.Conflicts, admin.Conflict.IsSplit); i >= 0 {
 		l.add(levelBad, f.Conflicts[i].Text, "cluster status, on the members of both logs")
 	} else if len(f.Conflicts) > 0 {
-		l.add(levelNotice, "another cluster answers: "+f.Conflicts[0].Text, "check retry_join and DNS")
+		l.add(levelNotice, "another cluster answers: "+f.Conflicts[0].Text, `check "retry_join" and DNS`)
 	}
 	switch {
 	case f.NotJoined != "":
@@ -110,9 +110,9 @@ func (l *problemList) addUnavailableKeys(f facts) {
 	if unavailable == 0 {
 		return
 	}
-	which := "no key answers"
+	which := "no key is available"
 	if available > 0 {
-		which = "some keys do not answer"
+		which = "some keys are unavailable"
 	}
 	l.add(levelBad, fmt.Sprintf("%s at member %s: %s unreachable, and a key needs a majority of its replicas",
 		which, f.Member, subjectOf(missing)), startAgain(missing)+"; or, if running or lost, see why there is no leader")
@@ -173,8 +173,8 @@ func (l *problemList) addMembers(f facts) {
 			l.add(levelWarning, text, "correct the clock of that machine; see docs/concepts/time.md")
 		}
 		if record, _ := f.placement.Member(m.ID); record.NonVoter && m.Role == "voter" {
-			l.add(levelNotice, "member "+m.ID+" has non_voter, but keeps its vote until another member can take it",
-				"add a member without non_voter")
+			l.add(levelNotice, "member "+m.ID+` sets "non_voter", but keeps its vote until another member can take it`,
+				`add a member without "non_voter"`)
 		}
 		if bytes := m.Store.ArchiveBytes; bytes > 0 {
 			l.add(levelNotice, fmt.Sprintf("member %s keeps %d MB of copies from before its removal, "+

@@ -39,7 +39,7 @@ func TestEachProblemIsListedOnceWithItsRemedy(t *testing.T) {
 		{"bad: member b is declared lost", func(f *facts) { f.Down, f.placement.Members[1].GivenUp = []string{"b"}, true }},
 		{"bad: the store is missing on b", func(f *facts) { f.Down, f.StoreMissing = []string{"b"}, []string{"b"} }},
 		{"bad: member d is removed and down, with the only copies", func(f *facts) { f.Keepers = []string{"d"} }},
-		{"notice: member b has non_voter, but keeps its vote", func(f *facts) {
+		{`notice: member b sets "non_voter", but keeps its vote`, func(f *facts) {
 			f.placement.Members[1].NonVoter = true
 			f.activity.Members[1].Role = "voter"
 		}},
@@ -72,7 +72,7 @@ func TestEachProblemIsListedOnceWithItsRemedy(t *testing.T) {
 		{"notice: member d keeps 1 MB of copies", func(f *facts) { f.activity.Members[3].Store.ArchiveBytes = 500 }},
 		{"", func(f *facts) { f.Backup = &admin.BackupStatus{Every: time.Hour, Age: 3 * time.Hour} }},
 		{"warning: there is no backup", func(f *facts) { f.Backup = &admin.BackupStatus{Every: time.Hour, Age: 4 * time.Hour} }},
-		{"notice: some voters have no backup.to", func(f *facts) {
+		{"notice: some voters do not set backup.to", func(f *facts) {
 			f.Backup = &admin.BackupStatus{}
 			f.activity.Members[1].Role = "voter"
 		}},
@@ -137,8 +137,8 @@ func TestUnavailableKeysPrecedeRaft(t *testing.T) {
 		want                 string
 		unreachable, ofCache int
 	}{
-		{"No key answers at member a: members b and c are unreachable", 2, 3},
-		{"Some keys do not answer at member a: member b is unreachable", 1, 1},
+		{"No key is available at member a: members b and c are unreachable", 2, 3},
+		{"Some keys are unavailable at member a: member b is unreachable", 1, 1},
 		{"Member a reaches no leader", 1, 3},
 		{"Member a reaches no leader", 0, 3},
 	} {

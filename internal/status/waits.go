@@ -155,8 +155,9 @@ func (v *view) leaderWaits() (out []admin.Wait) {
 		if s.Voter && !v.members[s.ID].Reachable {
 			out = append(out, admin.Wait{Member: s.ID, Down: true,
 				Why: "the log has no leader, and this voter cannot be reached",
-				For: v.ages[leaderless], Help: restartHint + "; if it was replaced, name a running member in retry_join" +
-					"; if most voters are gone permanently: cluster operator recover"})
+				For: v.ages[leaderless], Help: restartHint + "; if it was replaced, " +
+					`list a running member in "retry_join"; if most voters are gone permanently: ` +
+					"cluster operator recover"})
 		}
 	}
 	if out == nil {

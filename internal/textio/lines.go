@@ -44,7 +44,7 @@ func (l *Lines) Next() (line, end string, err error) {
 			chunk = chunk[:i]
 		}
 		if len(l.buffer)+len(chunk) > l.maxBytes {
-			return "", "", Errorf(l.Name, l.Number+1, "the line has more than %d bytes", l.maxBytes)
+			return "", "", Errorf(l.Name, l.Number+1, "the line exceeds %d bytes", l.maxBytes)
 		}
 		if len(l.buffer)+len(chunk) > cap(l.buffer) { // append alone would copy a long line five times over
 			l.buffer = append(make([]byte, 0, min(2*len(l.buffer)+len(chunk), l.maxBytes)), l.buffer...)
@@ -71,7 +71,7 @@ var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 func ReadAll(r io.Reader, name string) (string, error) {
 	b, err := io.ReadAll(io.LimitReader(NewReader(r, name), MaxBytes+1))
 	if len(b) > MaxBytes {
-		return "", fmt.Errorf("%s has more than %d bytes", name, MaxBytes)
+		return "", fmt.Errorf("%s exceeds %d bytes", name, MaxBytes)
 	}
 	if err != nil {
 		return "", err

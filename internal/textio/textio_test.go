@@ -46,10 +46,10 @@ type endless struct{}
 func (endless) Read(p []byte) (int, error) { return len(p), nil }
 
 func TestReadingStopsAtTheLimit(t *testing.T) {
-	if _, err := ReadAll(endless{}, "f"); err == nil || !strings.Contains(err.Error(), "f has more than") {
+	if _, err := ReadAll(endless{}, "f"); err == nil || !strings.Contains(err.Error(), "f exceeds") {
 		t.Errorf("ReadAll: got %v", err)
 	}
-	if _, _, err := NewLines(endless{}, "f", 9).Next(); err == nil || err.Error() != "f:1: the line has more than 9 bytes" {
+	if _, _, err := NewLines(endless{}, "f", 9).Next(); err == nil || err.Error() != "f:1: the line exceeds 9 bytes" {
 		t.Errorf("Next: got %v", err)
 	}
 }

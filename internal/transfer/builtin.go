@@ -39,7 +39,7 @@ func (v Content) Bytes() ([]byte, error) {
 	case v.Base64 != nil && v.Text == nil:
 		return base64.StdEncoding.DecodeString(*v.Base64)
 	}
-	return nil, errors.New("either value or value_base64 is needed")
+	return nil, errors.New(`either "value" or "value_base64" is required`)
 }
 
 // Sum is a counter's current value, as the JSON answer of its methods "add" and "get".
@@ -80,7 +80,7 @@ func exportBuiltin(typ string, pages map[string][]byte) (p host.Portable, err er
 func builtinPages(typ string, row *ImportRow) (map[string][]byte, error) {
 	hasOtherSchema := row.Schema != nil && *row.Schema != 0
 	if hasOtherSchema || row.Token != 0 || row.First != nil || row.Logs != nil || row.Raw != nil {
-		return nil, fmt.Errorf("a row of type %s has only key, expires, state and the schema 0", typ)
+		return nil, fmt.Errorf(`a row of type %s takes only "key", "expires", "state" and a "schema" of 0`, typ)
 	}
 	method, body, err := builtinWrite(typ, row)
 	if err != nil {
@@ -116,4 +116,4 @@ func builtinWrite(typ string, row *ImportRow) (method string, body []byte, err e
 	return kinds.Put, body, err
 }
 
-var errValueOutsideKV = errors.New("value_base64 is only for a row of the type kv that has no state")
+var errValueOutsideKV = errors.New(`"value_base64" is only for a row of type kv without "state"`)

@@ -57,7 +57,7 @@ func (t Type) Export(ctx context.Context, q Query) (RowPage, error) {
 		err = json.Unmarshal(cursor, &x.at)
 	}
 	if err != nil || t.custom == nil && x.at.Logs != nil {
-		return RowPage{}, errorf(ErrInvalid, "after is not a cursor; pass the field next of the previous page")
+		return RowPage{}, errorf(ErrInvalid, `invalid "after" cursor; pass the "next" value of the previous page`)
 	}
 	hasMore := true
 	if len(x.at.Logs) > 0 {

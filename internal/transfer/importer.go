@@ -144,7 +144,7 @@ func (x *Importer) convert(row *ImportRow) (out convertedRow, err error) {
 	case !isEntry:
 		out.pages, err = x.custom.PagesOf(&row.Portable, x.now)
 	case row.Entry == nil || !reflect.ValueOf(row.Portable).IsZero():
-		err = errors.New("the row of an entry has key, log and entry, and nothing else")
+		err = errors.New(`the row of an entry must contain "key", "log" and "entry", and nothing else`)
 	default:
 		if out.log, err = x.custom.PortableLog(row.Log); err == nil {
 			out.batch, err = out.log.BatchOf(row.Entry.String(), &row.Entry.PortableEntry, x.now)

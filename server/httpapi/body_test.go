@@ -50,7 +50,7 @@ func TestMissingMessageIsNotZero(t *testing.T) {
 			{"/own/eve", `{"tims": 1}`, "tims"},
 			{"/own/eve", "{}", ""},
 			{"/v1/actors/counter/a/add", "", missing},
-			{"/v1/actors/kv/a/put", `{"value": "a", "stamp": "1.1.1@m0"}`, "use cas"},
+			{"/v1/actors/kv/a/put", `{"value": "a", "stamp": "1.1.1@m0"}`, "does not take an expected stamp"},
 			{"/v1/topics/events/publish", "", missing},
 			{"/v1/topics/events/publish", `[{"key": "a", "value": null}]`, null},
 			{job, jobWith(""), missing},

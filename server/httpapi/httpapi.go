@@ -88,13 +88,14 @@ func New(node *chainmail.Node, o Options) *Handler {
 	}
 	for _, h := range o.Hosts {
 		if h == "" || strings.ContainsAny(h, "/*@ ") {
-			panic(fmt.Sprintf("httpapi: Options.Hosts has %q; write a host name, such as shop.example", h))
+			panic(fmt.Sprintf("httpapi: Options.Hosts contains %q; write a host name, such as shop.example", h))
 		}
 		in.Hosts = append(in.Hosts, api.HostName(h))
 	}
 	for _, p := range o.Origins {
 		if !isOrigin(p) {
-			panic(fmt.Sprintf("httpapi: Options.Origins has %q; write scheme and host without a default port, as in https://shop.example", p))
+			panic(fmt.Sprintf("httpapi: Options.Origins contains %q; write scheme and host without a default port, "+
+				"as in https://shop.example", p))
 		}
 		in.Origins = append(in.Origins, strings.ToLower(p))
 	}

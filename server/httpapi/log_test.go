@@ -311,7 +311,7 @@ func TestMistakesInRoutesAreExplained(t *testing.T) {
 		}{
 			{"/{id}", "/d", httpapi.Log(s, notes), http.StatusUnprocessableEntity, "needs the wildcard {key}"},
 			{"/{id}", "/d", httpapi.Method(s, edit), http.StatusUnprocessableEntity, "needs the wildcard {key}"},
-			{"/{key}", "/d", httpapi.Log(s, notes), http.StatusInternalServerError, "a method Unwrap"},
+			{"/{key}", "/d", httpapi.Log(s, notes), http.StatusInternalServerError, "an Unwrap method"},
 			{"/{key}", "/d?after=17", httpapi.Log(s, notes), http.StatusUnprocessableEntity, "is not a cursor"},
 		} {
 			mux, w := http.NewServeMux(), httptest.NewRecorder()

@@ -247,7 +247,7 @@ func TestSubscribeAndSeekAreSeparatePermissions(t *testing.T) {
 		wantError(t, on.Seek(ctx, clientWith(c, seek), "other", oldest), subscribe)
 		wantError(t, post(t, h, "/v1/topics/events/subscribe", subscribe, main+`}`), "")
 		wantError(t, post(t, h, "/v1/topics/events/subscribe", subscribe, main+`, "offsets": "oldest"}`), "status 401")
-		wantError(t, post(t, h, "/v1/actors/events/0/subscribe", subscribe, main+`, "offset": 0}`), "call seek")
+		wantError(t, post(t, h, "/v1/actors/events/0/subscribe", subscribe, main+`, "offset": 0}`), "has subscribed already")
 		b.wantCents(t, c, 100)
 		wantError(t, on.Seek(ctx, clientWith(c, seek), "main", oldest), "")
 		b.wantCents(t, c, 200)

@@ -86,7 +86,7 @@ func TestJSONLimitsBodyLongerThanAnnounced(t *testing.T) {
 	body := strings.NewReader(`"` + strings.Repeat("x", 1<<20) + `"`)
 	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, "/", body)
 	r.ContentLength = 1 << 10
-	if h.ServeHTTP(w, r); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "more than 1048576 bytes") {
+	if h.ServeHTTP(w, r); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "exceeds 1048576 bytes") {
 		t.Errorf("got %d %s, want 400 and the limit", w.Code, w.Body)
 	}
 }

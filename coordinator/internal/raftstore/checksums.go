@@ -85,7 +85,7 @@ func (s CheckedStore) GetLog(i uint64, l *raft.Log) error {
 		return fmt.Errorf("entry %d: %w: %w", i, disk.ErrDamaged, err)
 	}
 	if l.Index != i || !bytes.Equal(l.Extensions, logSum(l)) {
-		return fmt.Errorf("entry %d, which says that it is entry %d of term %d, has another checksum: %w",
+		return fmt.Errorf("entry %d, which says that it is entry %d of term %d, does not match its checksum: %w",
 			i, l.Index, l.Term, disk.ErrDamaged)
 	}
 	l.Extensions = nil

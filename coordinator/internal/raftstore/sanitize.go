@@ -67,7 +67,7 @@ func (s SanitizingStore) GetLog(i uint64, l *raft.Log) error {
 	}
 	why := whyMeaningless(l)
 	if slices.Contains(s.skip, i) {
-		why = "an operator has listed it in skip_entries"
+		why = `an operator has listed it in "skip_entries"`
 	}
 	if why == "" {
 		return nil
@@ -88,7 +88,7 @@ func whyMeaningless(l *raft.Log) string {
 	case raft.LogNoop, raft.LogBarrier:
 	case raft.LogCommand:
 		if command.IsUndecodable(l.Data) {
-			return "it is no command of any version"
+			return "it is not a command of any version"
 		}
 	case raft.LogConfiguration:
 		if err := CheckConfiguration(l.Data); err != nil {

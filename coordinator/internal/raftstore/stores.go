@@ -119,8 +119,9 @@ func explainLog(path, member string, err error) error {
 		return fmt.Errorf("%w; another process has it open: stop that first", err)
 	case errors.Is(err, disk.ErrDamaged):
 		return fmt.Errorf("%w; the member may have forgotten what it voted for or acknowledged: "+
-			"rename the directory raft (or move its files away, if it is a mount point or a link), leave the other files as they are, "+
-			"and start it again, so that it joins without a vote. One member at a time", err)
+			`rename the "raft" directory (or move its files away, if it is a mount point or a link), `+
+			"leave the other files as they are, and start it again, so that it joins without a vote. "+
+			"One member at a time", err)
 	case errors.Is(err, disk.ErrForeign):
 		return fmt.Errorf("%w; name another data directory, or move the file away", err)
 	case errors.Is(err, fs.ErrPermission):
@@ -229,7 +230,7 @@ func verifyEntries(db CheckedStore, indexes, skip []uint64) error {
 		// Such an entry may be from a newer version. Other members apply it, so it cannot be skipped.
 		if _, err := command.Decode(l.Data); err != nil {
 			return fmt.Errorf("entry %d: %w; start the version of this program that wrote it. "+
-				"If there is none, list the entry in skip_entries on all members", i, err)
+				`If there is none, list the entry in "skip_entries" on all members`, i, err)
 		}
 	}
 	return nil
@@ -286,7 +287,7 @@ func repairLog(log raft.LogStore, snaps raft.SnapshotStore) error {
 		return err
 	}
 	if first > index+1 {
-		return fmt.Errorf("the log begins at entry %d, and the newest sound snapshot ends at entry %d: %w",
+		return fmt.Errorf("the log begins at entry %d, and the newest intact snapshot ends at entry %d: %w",
 			first, index, disk.ErrDamaged)
 	}
 	last, err := log.LastIndex()

@@ -50,7 +50,7 @@ func openHighWater(files vfs.FS, dir string) (*highWater, error) {
 	case slices.Contains(names, "LOCK"):
 		return nil, fmt.Errorf("the file %s is missing: %w", highWaterFile, store.ErrDamaged)
 	case len(names) > 0:
-		return nil, fmt.Errorf("the directory has other files, such as %s: %w", names[0], store.ErrForeign)
+		return nil, fmt.Errorf("the directory contains other files, such as %s: %w", names[0], store.ErrForeign)
 	default:
 		if err := createHighWater(files, dir); err != nil {
 			return nil, err
@@ -124,7 +124,7 @@ func (h *highWater) check(db *pebble.DB) error {
 	case c.latest < h.latest:
 		return fmt.Errorf("it ends with write %d, but write %d was durable: %w", c.latest, h.latest, store.ErrDamaged)
 	case c.count != c.latest:
-		return fmt.Errorf("it has only %d of its %d writes: %w", c.count, c.latest, store.ErrDamaged)
+		return fmt.Errorf("it contains only %d of its %d writes: %w", c.count, c.latest, store.ErrDamaged)
 	}
 	return nil
 }
@@ -238,7 +238,7 @@ func (c writeCount) encode() []byte {
 
 func (c *writeCount) MergeNewer(value []byte) error {
 	if len(value) != 16 {
-		return fmt.Errorf("the count of writes has %d bytes, want 16: %w", len(value), store.ErrDamaged)
+		return fmt.Errorf("the write count is %d bytes, want 16: %w", len(value), store.ErrDamaged)
 	}
 	c.count, c.latest = c.count+binary.BigEndian.Uint64(value), max(c.latest, binary.BigEndian.Uint64(value[8:]))
 	return nil

@@ -534,9 +534,9 @@ func (b *Backend) Explain(verb string, err error) error {
 		next = "; make room and start the member again: nothing that was acknowledged is lost"
 	case errors.Is(err, store.ErrDamaged):
 		next = "; move the directory away and start the member again: it then begins a new incarnation and fills from the " +
-			"others. Do this on one member at a time. Keep the directory until `cluster status` is healthy: it may have " +
-			"the only copy of some keys. Never restore it from a backup. If it is a mount point or a link, move its files " +
-			"to a new subdirectory archive.damaged instead"
+			"others. Do this on one member at a time. Keep the directory until `cluster status` is healthy: " +
+			"it may hold the only copy of some keys. Never restore it from a backup. " +
+			"If it is a mount point or a link, move its files to a new subdirectory archive.damaged instead"
 	case errors.Is(err, disk.ErrUnlinked):
 		next = "; if the directory was moved or unmounted, put it back. Then start the member again"
 	case errors.Is(err, store.ErrForeign):

@@ -135,7 +135,7 @@ func (s *Backend) checkWriter(row pgx.Row, minApplied int64) error {
 	var session, applied int64
 	switch err := row.Scan(&session, &applied); {
 	case errors.Is(err, pgx.ErrNoRows):
-		return fmt.Errorf("the table writer is empty: %w", store.ErrDamaged)
+		return fmt.Errorf(`the table "writer" is empty: %w`, store.ErrDamaged)
 	case err != nil:
 		return err
 	case applied < min(minApplied, s.applied.Load()) || session == s.session && applied < minApplied:

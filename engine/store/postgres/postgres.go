@@ -171,13 +171,13 @@ func (s *Backend) takeOver(ctx context.Context, c *pgx.Conn) error {
 		var previous, applied, written, have int64
 		switch err := tx.QueryRow(ctx, s.sql.takeOver, s.session).Scan(&previous, &applied, &written, &have); {
 		case errors.Is(err, pgx.ErrNoRows):
-			return fmt.Errorf("the table writer is empty: %w", store.ErrDamaged)
+			return fmt.Errorf(`the table "writer" is empty: %w`, store.ErrDamaged)
 		case err != nil:
 			return err
 		case applied < -previous: // see Resume
 			return &wentBackError{applied: applied, acknowledged: -previous}
 		case have != written:
-			return fmt.Errorf("it has %d records, but %d were written: %w", have, written, store.ErrDamaged)
+			return fmt.Errorf("it contains %d records, but %d were written: %w", have, written, store.ErrDamaged)
 		}
 		s.applied.Store(applied)
 		return nil

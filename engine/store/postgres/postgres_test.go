@@ -542,7 +542,7 @@ func notAllowed(t *testing.T, srv *pgtest.Server) {
 	w.check(t, cfg)
 	for dsn, want := range map[string]string{
 		srv.DSN() + " dbname=none":                 "does not exist",
-		"postgres://u:secret@h/db?sslmode=perhaps": "the dsn is invalid",
+		"postgres://u:secret@h/db?sslmode=perhaps": `"dsn" is invalid`,
 	} {
 		_, _, err := tryOpen(settings(dsn))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {

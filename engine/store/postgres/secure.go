@@ -32,7 +32,7 @@ func parse(dsn string, log hclog.Logger) (*pgx.ConnConfig, error) {
 	host, undecided := unverified(c)
 	switch {
 	case undecided:
-		return nil, fmt.Errorf("the database %s is on another machine, and the dsn does not insist on TLS: "+
+		return nil, fmt.Errorf(`the database %s is on another machine, and "dsn" does not require TLS: `+
 			"add sslmode=verify-full to it, and sslrootcert=FILE for a CA of your own; "+
 			"sslmode=verify-ca, require and disable are allowed too, but then others on the network may read and change all copies", host)
 	case host != "":
@@ -54,11 +54,11 @@ var (
 func ambiguous(dsn string) error {
 	switch {
 	case hasScheme.MatchString(dsn) && !isURL.MatchString(dsn):
-		return errors.New("a dsn that is a URL must begin with postgres:// or postgresql://")
+		return errors.New(`a URL in "dsn" must begin with postgres:// or postgresql://`)
 	case strayAt.MatchString(dsn):
-		return errors.New("the dsn has a misplaced @; in names and passwords, write @ as %40 and / as %2F")
+		return errors.New(`"dsn" contains a misplaced @; in names and passwords, write @ as %40 and / as %2F`)
 	case emptyValue.MatchString(dsn):
-		return errors.New("the key before the password in the dsn has no value; write '' for an empty one")
+		return errors.New(`the key before the password in "dsn" has no value; write '' for an empty one`)
 	}
 	return nil
 }
@@ -74,9 +74,9 @@ func withoutPassword(err error, dsn string) error {
 	case !hasPassword.MatchString(dsn):
 		return err
 	case errors.As(err, &file):
-		return fmt.Errorf("read a file of the dsn: %w", file)
+		return fmt.Errorf(`read a file named in "dsn": %w`, file)
 	}
-	return errors.New("the dsn is invalid, and the reason could show its password; " +
+	return errors.New(`"dsn" is invalid, and the reason could show its password; ` +
 		"move the password to PGPASSFILE or PGPASSWORD, and try again")
 }
 

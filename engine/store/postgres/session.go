@@ -92,7 +92,7 @@ func (s *Backend) do(ctx context.Context, p pool, f func(context.Context, *pgx.C
 			return fmt.Errorf("%w after %d tries in %s: %w", classOf(err), tries, took.Round(time.Millisecond), err)
 		}
 		s.retries.Add(1)
-		s.log.Warn("the database does not serve, trying again",
+		s.log.Warn("the database is unavailable, trying again",
 			"member", s.cfg.Owner.Member, "attempt", tries, "elapsed", time.Since(began), "error", err)
 		syncx.Sleep(ctx, wait)
 	}
@@ -223,7 +223,7 @@ func classOf(err error) error {
 // refillHint is the remedy for a schema that the member cannot use any more.
 const refillHint = "rename the schema and start the member again: it then begins a new incarnation and fills from the others; " +
 	"do so on one member at a time. " +
-	"Keep the old schema until `cluster status` is healthy: it may have the only copy of some keys"
+	"Keep the old schema until `cluster status` is healthy: it may hold the only copy of some keys"
 
 // Explain adds to an error the operation that has failed, the schema, database and member that it
 // is about, and what the operator should do next.
@@ -239,11 +239,11 @@ func (s *Backend) Explain(what string, err error) error {
 	case errors.Is(err, store.ErrUnreachable):
 		next = "bring the database back and start the member again: nothing that was acknowledged is lost"
 	case errors.Is(err, store.ErrIdentity):
-		next = "give every member of every cluster a node_id of its own in this database"
+		next = `give every member of every cluster its own "node_id" in this database`
 	case errors.Is(err, store.ErrForeign):
 		next = "name another database"
 	case errors.Is(err, disk.ErrUnlinked):
-		next = "if data_dir was moved or unmounted, put it back. Then start the member again"
+		next = "if the data directory was moved or unmounted, put it back. Then start the member again"
 	case wentBack:
 		next = fmt.Sprintf("if a server has all writes, make it the primary and start the member again. Otherwise %s. "+
 			"Only if the other members have lost these writes too, give them up with `UPDATE %s SET applied = %d`; "+

@@ -119,7 +119,7 @@ func (h Handle) Tell(ctx context.Context, r rpc.Request) error {
 func FromRequest(r *rpc.Request) (Call, error) {
 	if protocol.IsInternal(r.Type) || protocol.IsInternal(r.Method) {
 		return Call{}, &rpc.Error{Class: rpc.ErrRejected, Type: r.Type, Key: r.Key, Method: r.Method,
-			Text: "types and methods that begin with @ are the engine's own"}
+			Text: "types and methods that begin with @ are reserved for the engine"}
 	}
 	q := protocol.Request{Key: protocol.Key{Type: r.Type, Name: r.Key}, Method: r.Method, Body: bytes.Clone(r.Body),
 		TTL: r.TTL, ReadLocal: r.ReadLocal, IdempotencyKey: r.IdempotencyKey}

@@ -10,7 +10,7 @@ import (
 
 // PrivateRefusal is the text of the error for an external call of a private method.
 const PrivateRefusal = "the method is private to the program of the members; " +
-	"call a public method, or use the HTTP API or the command line with the right operate"
+	`call a public method, or use the HTTP API or the command line with the "operate" right`
 
 // External returns a Sender whose calls are made for somebody outside the program, so that they
 // reach no private method.

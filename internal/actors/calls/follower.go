@@ -83,7 +83,7 @@ func (x *Caller) follow(ctx context.Context, e *exchange) error {
 			select {
 			case <-r.done:
 			case <-ctx.Done():
-				return x.notSent(rpc.ErrUnavailable, &e.Call, "the poll of the key has no answer: %v", ctx.Err())
+				return x.notSent(rpc.ErrUnavailable, &e.Call, "polling the key got no answer: %v", ctx.Err())
 			}
 			// The error may be that of one follower or of all, so each finds out for itself.
 			f.isSynced = f.isSynced && !r.isRefused

@@ -79,12 +79,12 @@ func (x *Caller) Validate(c *Call) error {
 	own, to := x.ownType(c.Key.Type), protocol.PinnedTo(c.Key)
 	switch name := len(c.Key.Actor().Name); {
 	case IsScan(c.Method) && name > protocol.DefaultName:
-		return bad("the prefix has %d bytes; at most %d are allowed", name, protocol.DefaultName)
+		return bad("the prefix is %d bytes; at most %d are allowed", name, protocol.DefaultName)
 	case name == 0 && !IsScan(c.Method) || name > protocol.DefaultName:
 		// The name of a scan is a prefix, which may be empty.
-		return bad("key of type %q has %d bytes; 1 to %d are allowed", c.Key.Type, name, protocol.DefaultName)
+		return bad("key of type %q is %d bytes; 1 to %d are allowed", c.Key.Type, name, protocol.DefaultName)
 	case c.Method == "" || len(c.Method) > MaxMethodBytes:
-		return bad("the name of a method has 1 to %d bytes, not %d", MaxMethodBytes, len(c.Method))
+		return bad("a method name must be 1 to %d bytes, not %d", MaxMethodBytes, len(c.Method))
 	case x.IsForbidden(&c.Request):
 		return bad(PrivateRefusal)
 	case size > maximum:
@@ -99,7 +99,7 @@ func (x *Caller) Validate(c *Call) error {
 	case c.TTL < 0:
 		return bad("the TTL is %s; it must not be negative", c.TTL)
 	case c.TTL > 0 && (c.Key.Type != kinds.KV || c.Method != kinds.Put && c.Method != kinds.CAS):
-		return bad("only put and cas of type kv take a TTL; other types set Options.TTL or call actor.ExpireAt")
+		return bad(`only "put" and "cas" of type kv take a TTL; other types set Options.TTL or call actor.ExpireAt`)
 	case own != nil && own.Replicas == membership.Pinned && (to == "" || to == c.Key.Name) && !IsScan(c.Method):
 		return bad("keys of a pinned type are written key@member")
 	}

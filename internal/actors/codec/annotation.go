@@ -151,7 +151,7 @@ func (a *annotation) applyToInterface(l *layout, v reflect.Value) (err error) {
 			return err
 		}
 		if !content.Type().AssignableTo(l.t) {
-			return fmt.Errorf("a %s is no %s", content.Type(), l.t)
+			return fmt.Errorf("a %s is not a %s", content.Type(), l.t)
 		}
 	case v.IsNil():
 		return nil

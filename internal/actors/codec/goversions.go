@@ -40,8 +40,9 @@ func ambiguousType(c Codec, t reflect.Type) string {
 			return o.Name != f.Name && (strings.EqualFold(o.Name, f.GoName) || o.Tag.FormerName == f.GoName)
 		}
 		if wasFlattened || slices.ContainsFunc(s.Fields, isRival) {
-			return fmt.Sprintf("Go 1.26 ignores the tag of field %s of %s, so its data cannot be told from that of "+
-				"other fields; if the stored name is %q, give the field another Go name", f.GoName, t, f.Name)
+			return fmt.Sprintf("Go 1.26 ignores the tag of field %s of %s, "+
+				"so its data cannot be distinguished from that of other fields; if the stored name is %q, "+
+				"give the field another Go name", f.GoName, t, f.Name)
 		}
 	}
 	return ""

@@ -121,14 +121,14 @@ func TestTypesThatDependOnGoVersionAreRefused(t *testing.T) {
 		{tagged(`json:",inline"`, false), "inline", "inline"},
 		{tagged(`json:",inline"`, true), accepted, accepted},
 		{tagged(`json:"it's"`, false), "has a quote", "has a quote"},
-		{tagged(`json:"→"`, false), "cannot be told from", accepted},
-		{tagged(`json:"→"`, true), "cannot be told from", accepted},
+		{tagged(`json:"→"`, false), "cannot be distinguished from", accepted},
+		{tagged(`json:"→"`, true), "cannot be distinguished from", accepted},
 		{tagged(`json:"場所"`, false), accepted, accepted}, // each version of Go obeys a name of letters
 		{tagged(`json:"größe"`, true), accepted, accepted},
 		{reflect.TypeFor[struct {
 			taggedItem
 			Price int `json:"price_£"`
-		}](), "cannot be told from", accepted},
+		}](), "cannot be distinguished from", accepted},
 		{reflect.TypeFor[map[appended]int](), "has AppendText", accepted},
 		{reflect.TypeFor[struct{ json.Number }](), "json.Number is embedded", "json.Number is embedded"},
 	} {

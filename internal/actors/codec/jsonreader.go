@@ -111,7 +111,7 @@ func withPath(v1, v2 error) error {
 	case errors.Is(e, jsontext.ErrDuplicateName):
 		return fmt.Errorf("the name %.100q occurs twice%s; keep one", e.JSONPointer.LastToken(), in(e.JSONPointer.Parent()))
 	}
-	return fmt.Errorf(`a string has half of a surrogate pair (\ud800 to \udfff)%s; it may have been cut in the `+
+	return fmt.Errorf(`a string contains half of a surrogate pair (\ud800 to \udfff)%s; it may have been cut in the `+
 		"middle of an emoji, so send whole characters", in(e.JSONPointer))
 }
 

@@ -97,12 +97,12 @@ func TestJSONErrorNamesTheField(t *testing.T) {
 		Photo  []byte
 		Free   any
 	}
-	const noTime = `"noon" is no time such as "2024-12-31T23:59:00Z"`
+	const noTime = `"noon" is not a time such as "2024-12-31T23:59:00Z"`
 	for text, want := range map[string]string{
 		`{"At":"noon"}`:                  noTime + ` in "At"`,
 		`{"Stays":[{},{"From":"noon"}]}`: noTime + ` in "Stays.1.From"`,
 		`{"ByTime":{"noon":1}}`:          noTime + ` in "ByTime.noon"`,
-		`{"At":"2027-02-30T00:00:00Z"}`:  `"2027-02-30T00:00:00Z" is no time such as "2024-12-31T23:59:00Z" in "At"`,
+		`{"At":"2027-02-30T00:00:00Z"}`:  `"2027-02-30T00:00:00Z" is not a time such as "2024-12-31T23:59:00Z" in "At"`,
 		`{"At":1}`:                       `a number does not fit "At"`,
 		`{"Stays":[{"Guest":"ada"}]}`:    `ParseAddr("ada"): unable to parse IP in "Stays.0.Guest"`,
 		`{"Photo":"?"}`:                  `a string does not fit "Photo"`,

@@ -120,7 +120,8 @@ func (o Outcome) Repeat(e *protocol.Execute, m Message) *protocol.Executed {
 	case !r.Whole(): // only a restore can bring such a page
 		x.Stamp = protocol.Stamp{}
 		x.AppCode = protocol.AppUnknown
-		x.Text = fmt.Sprintf("the outcome of idempotency key %q of %s cannot be decoded; read what the call changes",
+		x.Text = fmt.Sprintf("the outcome of idempotency key %q of %s cannot be decoded; "+
+			"read the state to see whether the call took effect",
 			e.IdempotencyKey, e.Key)
 	case o.isErased():
 		x.AppCode = protocol.AppKeyReused

@@ -133,7 +133,7 @@ func copyEntries(c anyContainer, dst, src *Pages) {
 	if layout == blobLayout { // outside a state, a Blob has a higher limit
 		src.DecodeBlobHeader()
 		if src.Size > dst.MaxBytes() {
-			Fail("field %s: a blob would have %d bytes; at most %d are allowed", dst.Field(), src.Size, dst.MaxBytes())
+			Fail("field %s: a blob would be %d bytes; at most %d are allowed", dst.Field(), src.Size, dst.MaxBytes())
 		}
 	}
 	elem := c.elem()

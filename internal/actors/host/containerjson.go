@@ -73,7 +73,7 @@ func (f *ShownField) wholeBlob(size int64) (json.RawMessage, error) {
 // checkBlobSize returns an error if no state may have such a Blob. Its pages do not tell, because they lack its zeros.
 func (f *ShownField) checkBlobSize(size int64) error {
 	if size > protocol.MaxStateBytes {
-		return fmt.Errorf("blob %s has %d bytes; at most %d are allowed", f.field.name, size, protocol.MaxStateBytes)
+		return fmt.Errorf("blob %s is %d bytes; at most %d are allowed", f.field.name, size, protocol.MaxStateBytes)
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ func NextTick(expression, zone string, after time.Time) (time.Time, error) {
 	spec, ok := parsed.(*cron.SpecSchedule)
 	// An interval has no fixed times, and a zone in the expression would compete with the argument.
 	if !ok || strings.Contains(expression, "TZ=") {
-		return time.Time{}, fmt.Errorf("the cron expression %q must not have @every or a time zone", expression)
+		return time.Time{}, fmt.Errorf("the cron expression %q must not contain @every or a time zone", expression)
 	}
 	schedule := *spec
 	schedule.MaxSearchYears = 41 // February 29 on a certain weekday may be 40 years away

@@ -363,7 +363,7 @@ func refused(e *protocol.Execute, err error) *protocol.Executed {
 // limit also applies to callers on the same member, so that behavior does not depend on where a key is.
 func checkAnswer(k protocol.Key, method string, body []byte) error {
 	if maximum := protocol.MaxStateBytes; len(body) > maximum {
-		return protocol.Errorf(protocol.AppFailed, "the answer of %s of %s has %d bytes; at most %d are allowed; "+
+		return protocol.Errorf(protocol.AppFailed, "the answer of %s of %s is %d bytes; at most %d are allowed; "+
 			"return it in parts", method, k, len(body), maximum)
 	}
 	return nil

@@ -39,7 +39,7 @@ func planImport(stored protocol.Pages, body []byte) (imported protocol.Pages, ch
 	imported = protocol.NewPages(pages)
 	switch {
 	case !ok:
-		return imported, nil, protocol.Errorf(protocol.AppInvalid, "the message does not have the pages of a state")
+		return imported, nil, protocol.Errorf(protocol.AppInvalid, "the message does not contain the pages of a state")
 	case o.Overwrite || !stored.HasState():
 	case logs.CanResumeImport(stored, imported):
 		return imported, nil, nil

@@ -39,13 +39,13 @@ const (
 func (d *Type) DefineIndex(x *Index, hasFunction bool) {
 	switch {
 	case !IsIndexName(x.Name):
-		d.Fail("an index's name has 1 to %d bytes, without blanks, / and @: %q", maxTypeName, x.Name)
+		d.Fail("an index name must be 1 to %d bytes, without spaces, / and @: %q", maxTypeName, x.Name)
 	case d.Index(x.Name) != nil:
 		d.Fail("index %q is defined twice", x.Name)
 	case !hasFunction:
 		d.Fail("index %q has no function", x.Name)
 	case len(d.indexes) == maxIndexes:
-		d.Fail("a type has at most %d indexes", maxIndexes)
+		d.Fail("a type may have at most %d indexes", maxIndexes)
 	case x.IsUnique && d.claims.err != nil:
 		d.Fail("%w", d.claims.err)
 	}

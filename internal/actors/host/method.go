@@ -52,7 +52,7 @@ func (d *Type) Define(m *Method, hasHandler bool) *Method {
 	d.checkSent(m.Name, "answer", m.Answer)
 	switch {
 	case m.Name == "" || len(m.Name) > calls.MaxMethodBytes || strings.ContainsAny(m.Name, "/@ \t\n"):
-		d.Fail("a method's name has 1 to %d bytes, without blanks, / and @: %q", calls.MaxMethodBytes, m.Name)
+		d.Fail("a method name must be 1 to %d bytes, without spaces, / and @: %q", calls.MaxMethodBytes, m.Name)
 	case m.Name == "watch" || strings.HasPrefix(m.Name, calls.FindPrefix):
 		d.Fail("the method name %q is reserved: permissions and interceptors use it for watchers or indexes", m.Name)
 	case d.methods[m.Name] != nil:

@@ -91,7 +91,7 @@ func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, foun
 	})
 	if n := left.Load(); n > 0 && ctx.Err() == nil {
 		h.log.Warn("some states are not converted to the new schema version yet; "+
-			"if cluster actors list --old keeps showing them, ask one of the keys for the reason",
+			"if `cluster actors list --old` keeps showing them, ask one of the keys for the reason",
 			"type", typ, "keys", n)
 	}
 }

@@ -74,7 +74,8 @@ func (p *Portable) AddExpiry(pages map[string][]byte) {
 func (d *Type) CheckPortable() error {
 	switch {
 	case d.isDerived:
-		return fmt.Errorf("type %s has the unique values or the logs of another; name that one", d.Name)
+		return fmt.Errorf("type %s stores the unique values or the logs of another type; name that type instead",
+			d.Name)
 	case d.library() != "" || d.CheckDelete != nil:
 		return fmt.Errorf("type %s belongs to a workflow or a topic, which only a snapshot can copy", d.Name)
 	}
@@ -297,8 +298,8 @@ func (d *Type) isSameValue(f *field, t reflect.Type, stored, encoded []byte) boo
 // PagesOf is the inverse of Export. The logs among the pages await their entries. now is the cluster time.
 func (d *Type) PagesOf(p *Portable, now due.Wall) (map[string][]byte, error) {
 	if p.Schema != nil && *p.Schema != d.SchemaVersion {
-		return nil, fmt.Errorf("it has schema version %d, and type %s has %d; import it with the program that has "+
-			"exported it, or convert its fields and remove schema", *p.Schema, d.Name, d.SchemaVersion)
+		return nil, fmt.Errorf("it has schema version %d, and type %s has %d; import it with the program that "+
+			`exported it, or convert its fields and remove "schema"`, *p.Schema, d.Name, d.SchemaVersion)
 	}
 	if p.Token > math.MaxInt64 { // the next ones must be higher
 		return nil, fmt.Errorf("its fencing token %d is too large", p.Token)
@@ -330,7 +331,7 @@ func (d *Type) PagesOf(p *Portable, now due.Wall) (map[string][]byte, error) {
 func (d *Type) importFields(p *Portable, pages map[string][]byte) error {
 	var state map[string]json.RawMessage
 	if json.Unmarshal(p.State, &state) != nil || state == nil {
-		return errors.New("state must be an object with the fields")
+		return errors.New(`"state" must be an object that contains the fields`)
 	}
 	if err := d.unpackRaw(p.Raw, pages); err != nil {
 		return err
@@ -354,14 +355,16 @@ func (d *Type) importFields(p *Portable, pages map[string][]byte) error {
 		}
 	}
 	if len(first) > 0 {
-		return fmt.Errorf("first names %.100q, which is no list of type %s", slices.Min(slices.Collect(maps.Keys(first))), d.Name)
+		return fmt.Errorf(`"first" names %.100q, which is not a list of type %s`,
+			slices.Min(slices.Collect(maps.Keys(first))), d.Name)
 	}
 	if len(state) > 0 {
 		var known []string
 		for _, c := range d.Columns() {
 			known = append(known, c.Name)
 		}
-		return fmt.Errorf("type %s has no field %.100q; it has %q", d.Name, slices.Min(slices.Collect(maps.Keys(state))), known)
+		return fmt.Errorf("type %s has no field %.100q; its fields are %q",
+			d.Name, slices.Min(slices.Collect(maps.Keys(state))), known)
 	}
 	return d.checkUnedited(rawTexts, p, pages)
 }
@@ -419,12 +422,14 @@ func (s *stateSize) add(bytes int) error {
 }
 
 func errRaw(field string) error {
-	return fmt.Errorf("raw has no valid pages for %.100q; export the key again, or remove that from raw", field)
+	return fmt.Errorf(`"raw" contains no valid pages for %.100q; export the key again, or remove that field from "raw"`,
+		field)
 }
 
 // errEdited is the error for a value that an import would ignore.
-var errEdited = errors.New("it was changed, but raw has its stored form; remove it from raw to import the JSON, " +
-	"which lacks a part of the old value, such as hidden fields or the name of a time zone")
+var errEdited = errors.New(`it was changed, but "raw" contains its stored form; ` +
+	`remove it from "raw" to import the JSON, which lacks a part of the old value, ` +
+	"such as hidden fields or the name of a time zone")
 
 // checkUnedited returns an error unless an export of pages has the given texts of p, by their index in d.plan.
 func (d *Type) checkUnedited(texts map[int]json.RawMessage, p *Portable, pages map[string][]byte) error {

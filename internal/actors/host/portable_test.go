@@ -211,7 +211,7 @@ func TestImportRefusesPagesThatNoHandlerCouldWrite(t *testing.T) {
 		{"damaged reminder", "@remind", header(1)},
 	} {
 		_, err := typ.PagesOf(&host.Portable{State: []byte("{}"), Raw: map[string][]byte{c.field: c.pages}}, 1)
-		if err == nil || !strings.Contains(err.Error(), "raw has no valid pages") {
+		if err == nil || !strings.Contains(err.Error(), `"raw" contains no valid pages`) {
 			t.Errorf("%s: got %v, want a refusal", c.name, err)
 		}
 	}

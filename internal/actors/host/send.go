@@ -241,7 +241,7 @@ func (t *Turn) EncodeJSON(typ, method string, text []byte) ([]byte, error) {
 // ValidateMessage returns an error if c cannot be sent as a durable message.
 func (t *Turn) ValidateMessage(c *calls.Call) error {
 	if len(c.Body) > messages.MaxBodyBytes {
-		return rejected(c, "the message has %d bytes; Send allows %d; store the data in a key, and send its name",
+		return rejected(c, "the message is %d bytes; Send allows %d; store the data in a key, and send its name",
 			len(c.Body), messages.MaxBodyBytes)
 	}
 	return t.i.h.cfg.Caller.Validate(c)

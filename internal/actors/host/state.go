@@ -81,7 +81,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		// Such a name could collide with the entry of a container, or with an internal page.
 		isReserved := strings.ContainsAny(strings.TrimPrefix(tag, hiddenPrefix), "/@")
 		if tag == "" || len(x.name) > maxPageName || isReserved {
-			return fmt.Errorf("field %s of %s: a page's name has 1 to %d bytes, without / and @: %q",
+			return fmt.Errorf("field %s of %s: a page name must be 1 to %d bytes, without / and @: %q",
 				f.Name, t, maxPageName, x.name)
 		}
 		if other, isTaken := seen[x.name]; isTaken {

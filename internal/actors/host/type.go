@@ -88,7 +88,7 @@ func (d *Type) Init() Ref {
 	err := d.makePlan()
 	switch {
 	case d.Name == "" || len(d.Name) > maxTypeName || strings.ContainsFunc(d.Name, isReserved):
-		d.Fail("a name has 1 to %d bytes, without blanks, control characters, / and @", maxTypeName)
+		d.Fail("a name must be 1 to %d bytes, without spaces, control characters, / and @", maxTypeName)
 	case !d.isDerived && strings.HasSuffix(d.Name, membership.ClaimSuffix):
 		d.Fail("names that end with %s are reserved for unique indexes", membership.ClaimSuffix)
 	case err != nil:
@@ -96,13 +96,13 @@ func (d *Type) Init() Ref {
 	case d.TTL < 0:
 		d.Fail("TTL is %s; it must not be negative", d.TTL)
 	case min(d.Replicas, d.Mailbox) < 0:
-		d.Fail("Replicas is %d, Mailbox %d; none of them may be negative", d.Replicas, d.Mailbox)
+		d.Fail("Replicas is %d, Mailbox %d; neither may be negative", d.Replicas, d.Mailbox)
 	case d.Pinned && d.Replicas > 1:
 		d.Fail("pinned keys have one copy, but Replicas is %d", d.Replicas)
 	case d.Pinned && hasLog(d.plan):
 		d.Fail("a pinned type cannot have a log, whose segments are spread over the cluster; use a List")
 	case d.SchemaVersion < 0 || (d.SchemaVersion > 0) != (d.Migrate != nil):
-		d.Fail("SchemaVersion is %d, and Migrate is set: %t; a type has both, with a SchemaVersion above 0, or none",
+		d.Fail("SchemaVersion is %d, and Migrate is set: %t; set both, with a SchemaVersion above 0, or neither",
 			d.SchemaVersion, d.Migrate != nil)
 	}
 	d.checkErrors()

@@ -262,7 +262,7 @@ func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error
 	r, err := calls.Of(i.h.cfg.Node).Do(context.WithValue(ctx, calls.HandlerKey{}, &i.background), c)
 	if errors.Is(err, rpc.ErrOverloaded) {
 		return nil, protocol.Errorf(protocol.AppOverloaded, "%s cannot claim a unique value, because a queue or a disk of %s is full; "+
-			"see cluster status", i.key, c.Key.Hashed())
+			"see: cluster status", i.key, c.Key.Hashed())
 	}
 	if err != nil { // the other key may only be busy for longer than minHoldsTimeout, while the caller has time left
 		return nil, protocol.Errorf(protocol.AppRetry, "%s cannot check a unique value, because %s does not answer; try again",

@@ -70,7 +70,7 @@ func kv(state protocol.Pages, method string, body []byte) ([]byte, []protocol.Ch
 		}
 		if have != expect {
 			return nil, nil, protocol.Errorf(protocol.AppStampMismatch,
-				"expected stamp %q, but the value has %q; read it again and retry", expect, have)
+				"expected stamp %q, but the current stamp is %q; read it again and retry", expect, have)
 		}
 		return kvPut(value)
 	case Delete:
@@ -79,12 +79,14 @@ func kv(state protocol.Pages, method string, body []byte) ([]byte, []protocol.Ch
 		}
 		return []byte{1}, []protocol.Change{{Delete: true}}, nil
 	}
-	return nil, nil, protocol.Errorf(protocol.AppInvalid, "kv has no method %q; it has get, put, cas and delete", method)
+	return nil, nil, protocol.Errorf(protocol.AppInvalid,
+		`kv has no method %q; its methods are "get", "put", "cas" and "delete"`, method)
 }
 
 func kvPut(value []byte) ([]byte, []protocol.Change, error) {
 	if len(value) > MaxValue {
-		return nil, nil, protocol.Errorf(protocol.AppInvalid, "value has %d bytes; at most %d are allowed", len(value), MaxValue)
+		return nil, nil, protocol.Errorf(protocol.AppInvalid, "value is %d bytes; at most %d are allowed",
+			len(value), MaxValue)
 	}
 	return nil, changed(valuePage, value), nil // not copied, because bodies never change
 }
@@ -95,7 +97,7 @@ func counter(state protocol.Pages, method string, body []byte) ([]byte, []protoc
 	var n int64
 	if p, ok := state.Get(countPage); ok {
 		if len(p.Data) != 8 {
-			return nil, nil, protocol.Errorf(protocol.AppInvalid, "the counter's page has %d bytes, not 8", len(p.Data))
+			return nil, nil, protocol.Errorf(protocol.AppInvalid, "the counter's page is %d bytes, want 8", len(p.Data))
 		}
 		n = int64(binary.BigEndian.Uint64(p.Data))
 	}
@@ -113,7 +115,8 @@ func counter(state protocol.Pages, method string, body []byte) ([]byte, []protoc
 		// Encode twice: the caller may modify the answer, but the page must stay immutable.
 		return AppendInt(nil, n+d), changed(countPage, AppendInt(nil, n+d)), nil
 	}
-	return nil, nil, protocol.Errorf(protocol.AppInvalid, "counter has no method %q; it has add and get", method)
+	return nil, nil, protocol.Errorf(protocol.AppInvalid, `counter has no method %q; its methods are "add" and "get"`,
+		method)
 }
 
 // changed returns a change list that writes one page. It has spare capacity for the page that the
@@ -128,7 +131,7 @@ func AppendInt(dst []byte, n int64) []byte { return binary.BigEndian.AppendUint6
 // ParseInt decodes a counter's sum or increment from 8 big-endian bytes.
 func ParseInt(b []byte) (int64, error) {
 	if len(b) != 8 {
-		return 0, protocol.Errorf(protocol.AppInvalid, "the number has %d bytes; 8 are needed", len(b))
+		return 0, protocol.Errorf(protocol.AppInvalid, "the number is %d bytes, want 8", len(b))
 	}
 	return int64(binary.BigEndian.Uint64(b)), nil
 }
@@ -162,7 +165,7 @@ func ParseValue(b []byte) (stamp string, value []byte, err error) { return Parse
 // ParseBool decodes an answer of one byte, such as that to a delete of a kv key.
 func ParseBool(b []byte) (bool, error) {
 	if len(b) != 1 || b[0] > 1 {
-		return false, protocol.Errorf(protocol.AppInvalid, "cannot decode an answer of %d bytes as yes or no", len(b))
+		return false, protocol.Errorf(protocol.AppInvalid, "cannot decode an answer of %d bytes as a boolean", len(b))
 	}
 	return b[0] == 1, nil
 }

@@ -141,7 +141,7 @@ type Restore struct {
 func NewRestore(e *protocol.Execute, now due.Wall) (Restore, error) {
 	pages, o, ok := ParseRestore(e.Body)
 	if !ok {
-		return Restore{}, protocol.Errorf(protocol.AppInvalid, "the message does not have the pages of a snapshot")
+		return Restore{}, protocol.Errorf(protocol.AppInvalid, "the message does not contain the pages of a snapshot")
 	}
 	saved := protocol.NewPages(slices.DeleteFunc(pages, func(p protocol.Page) bool { return IsIndexPage(p.Name) }))
 	return Restore{RestoreOptions: o, Saved: saved, Live: e.State, Now: now, e: e}, nil
@@ -153,8 +153,8 @@ func (r *Restore) Run() *protocol.Executed {
 	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Reason: "restored"}
 	// Pages that cannot be decoded are restored as they are. Only the calls of their key fail.
 	if have, _ := SchemaVersion(r.Saved.Data(SchemaPage)); have > r.MaxSchema {
-		x.AppCode, x.Text = protocol.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, "+
-			"and the members have version %d; upgrade them first", e.Key, have, r.MaxSchema)
+		x.AppCode, x.Text = protocol.AppInvalid, fmt.Sprintf("the snapshot contains %s in schema version %d, "+
+			"but the members have version %d; upgrade them first", e.Key, have, r.MaxSchema)
 		return x
 	}
 	result, changes := r.plan()

@@ -209,7 +209,7 @@ func RunKey(e *protocol.Execute) (x *protocol.Executed, err error) {
 		x.Body, err = w.runImport()
 		x.Changes = w.changes
 	default:
-		err = protocol.Errorf(protocol.AppInvalid, "%s is no segment of a log", e.Key)
+		err = protocol.Errorf(protocol.AppInvalid, "%s is not a log segment", e.Key)
 	}
 	return x, err
 }

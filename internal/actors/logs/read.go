@@ -84,8 +84,8 @@ func (f *Field) read(q Request) (Chunk, error) {
 	case q.IsAtEdge:
 		q.Offset = f.First
 	case q.Generation != 0 && q.Generation != f.history || q.Offset > f.Next:
-		return c, protocol.Errorf(protocol.AppCompacted, "the cursor is not of log %.128s as it is now, which may have been "+
-			"deleted, restored or set back by a declared loss since"+remedy, f.name)
+		return c, protocol.Errorf(protocol.AppCompacted, "the cursor is not valid for log %.128s, "+
+			"which may since have been deleted, restored or set back by a declared loss"+remedy, f.name)
 	case q.Offset < f.First && !q.Backward:
 		return c, protocol.Errorf(protocol.AppCompacted, "offset %d of log %s was trimmed, and it begins at %d"+remedy,
 			q.Offset, f.name, f.First)
@@ -144,7 +144,7 @@ func ParseCursor(cursor string) (Request, error) {
 	}
 	_, _ = fmt.Sscanf(cursor, cursorFormat, &q.Generation, &q.Offset) // the comparison finds all errors
 	if cursor != Cursor(q.Generation, q.Offset) || q.Generation == 0 && q.Offset != beforeFirst {
-		return q, fmt.Errorf("%.64q is not a cursor; pass that of an entry, or none", cursor)
+		return q, fmt.Errorf("%.64q is not a cursor; pass the cursor of an entry, or none", cursor)
 	}
 	return q, nil
 }

@@ -94,7 +94,7 @@ func RunSegment(e *protocol.Execute, m *messages.Message, a Asker) (x *protocol.
 		x.Changes, err = s.drop(e.Key, a)
 		if err == nil && len(x.Changes) == 0 {
 			err = protocol.Errorf(protocol.AppInvalid, "it is a segment that its log or topic lists; "+
-				"trim the log, delete the key that has it, or lower the topic's retention")
+				"trim the log, delete the key that owns it, or lower the topic's retention")
 		}
 	case redactMethod:
 		x.Body = e.Body
@@ -215,7 +215,7 @@ func parsePage(p *protocol.Page) (batches []Batch, err error) {
 func (s segment) restore(e *protocol.Execute, a Asker) (kinds.Restored, []protocol.Change, error) {
 	pages, o, ok := kinds.ParseRestore(e.Body)
 	if !ok {
-		return 0, nil, protocol.Errorf(protocol.AppInvalid, "the message does not have the pages of a snapshot")
+		return 0, nil, protocol.Errorf(protocol.AppInvalid, "the message does not contain the pages of a snapshot")
 	}
 	saved := openSegment(protocol.NewPages(pages))
 	l, err := saved.askOwner(e.Key, a)

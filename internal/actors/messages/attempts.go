@@ -136,7 +136,8 @@ func attempt(e *protocol.Execute, actor Actor, q protocol.Request, m *Message, m
 	refusal := e.Check(changes)
 	if maxAnswerBytes > 0 && len(x.Body) > maxAnswerBytes {
 		refusal = protocol.Result{Code: protocol.CodeRejected,
-			Text: fmt.Sprintf("the answer of %s of %s has %d bytes; a reply has at most %d", q.Method, e.Key, len(x.Body), maxAnswerBytes)}
+			Text: fmt.Sprintf("the answer of %s of %s is %d bytes; a reply may be at most %d",
+				q.Method, e.Key, len(x.Body), maxAnswerBytes)}
 	}
 	if refusal.Code == protocol.CodeOK {
 		return x, v

@@ -206,7 +206,7 @@ func Explain(err error, t reflect.Type) error {
 // Suggest is like Explain, but takes the text that shows what to write.
 func Suggest(err error, write string) error {
 	if notTime, ok := errors.AsType[*time.ParseError](err); ok {
-		what := fmt.Sprintf(`%.40q is no time such as "2024-12-31T23:59:00Z"`, notTime.Value)
+		what := fmt.Sprintf(`%.40q is not a time such as "2024-12-31T23:59:00Z"`, notTime.Value)
 		return errors.New(strings.Replace(err.Error(), notTime.Error(), what, 1))
 	}
 	var mismatch *json.UnmarshalTypeError

@@ -17,7 +17,7 @@ import (
 // uploadSuffix ends the name of a file until it is complete.
 const uploadSuffix = ".part"
 
-var errReserve = errors.New("the rest of this disk is kept for data_dir; enlarge it, or back up to another one")
+var errReserve = errors.New(`the rest of this disk is reserved for "data_dir"; enlarge it, or back up to another one`)
 
 // directory is a Store in a file system. Only their owner can read its files.
 type directory struct {

@@ -46,7 +46,8 @@ func (d *Destination) WriteInParts(ctx context.Context, name string, partBytes i
 	parts := 0
 	w := &partWriter{size: partBytes, send: func(part []byte) error {
 		if parts++; parts > maxParts && d.Bucket != "" {
-			return fmt.Errorf("write %s: it has more than %d parts of %d MiB; raise limits.memory, so that they may be larger",
+			return fmt.Errorf("write %s: it needs more than %d parts of %d MiB; raise limits.memory, "+
+				"so that they may be larger",
 				d.Join(name), maxParts, partBytes>>20)
 		}
 		return d.transfer(ctx, "write", name, len(part), func(ctx context.Context) error { return upload.Append(ctx, part) })

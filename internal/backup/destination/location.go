@@ -62,7 +62,7 @@ func parseURL(text string) (l Location, _ error) {
 	u, err := url.Parse(text)
 	switch {
 	case strings.Contains(text, "@"):
-		return l, errors.New("it must have no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead")
+		return l, errors.New("it must not contain credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead")
 	case err != nil || u.Scheme != "s3" || u.Host == "" || u.Fragment != "":
 		return l, errors.New("write the path of a directory, or s3://BUCKET/PREFIX")
 	case strings.Contains(u.Host, ":"):
@@ -70,7 +70,8 @@ func parseURL(text string) (l Location, _ error) {
 	}
 	l.Bucket = u.Host
 	l.Path = strings.Trim(path.Clean("/"+u.Path), "/")
-	errQuery := errors.New("its parameters can be endpoint, region, profile, credentials, sse and kms_key, each once and with a value")
+	errQuery := errors.New(`the allowed parameters are "endpoint", "region", "profile", "credentials", ` +
+		`"sse" and "kms_key", each once and with a value`)
 	query, err := url.ParseQuery(u.RawQuery)
 	if err != nil {
 		return l, errQuery
@@ -83,10 +84,10 @@ func parseURL(text string) (l Location, _ error) {
 		*parameters[name] = values[0]
 	}
 	if l.Credentials != "" && (l.Credentials != RoleCredentials || l.Profile != "") {
-		return l, errors.New("its parameter credentials can only be role, and excludes a profile")
+		return l, errors.New(`"credentials" must be "role", and cannot be combined with "profile"`)
 	}
 	if l.Encryption != KMSEncryption && (l.KMSKey != "" || l.Encryption != "" && l.Encryption != S3Encryption) {
-		return l, errors.New("its parameter sse can be AES256 or aws:kms, and kms_key needs the latter")
+		return l, errors.New(`"sse" must be "AES256" or "aws:kms", and "kms_key" requires "aws:kms"`)
 	}
 	if l.Endpoint != "" {
 		_, err = ParseEndpoint(l.Endpoint)

@@ -222,7 +222,7 @@ func (l *Load) add(c *api.Client, k int) {
 		return
 	}
 	if maximum := x.tried.Load(); sum <= before || sum > maximum {
-		l.wrong("add %s gave %d, between %d and %d would be right", counterKey(k), sum, before+1, maximum)
+		l.wrong("add %s returned %d, want %d to %d", counterKey(k), sum, before+1, maximum)
 	}
 	x.acked.Add(1)
 	l.acknowledged()
@@ -240,7 +240,7 @@ func (l *Load) count(c *api.Client, k int) {
 	}
 	l.reads.Add(1)
 	if maximum := x.tried.Load(); sum < before || sum > maximum {
-		l.wrong("get %s gave %d, between %d and %d would be right", counterKey(k), sum, before, maximum)
+		l.wrong("get %s returned %d, want %d to %d", counterKey(k), sum, before, maximum)
 	}
 }
 
@@ -307,7 +307,7 @@ func (l *Load) read(c *api.Client, k int) {
 func (x *row) check(b []byte, before int64) string {
 	var got map[string]string
 	if err := json.Unmarshal(b, &got); err != nil {
-		return fmt.Sprintf("%.60q is no row: %v", b, err)
+		return fmt.Sprintf("%.60q is not a row: %v", b, err)
 	}
 	rev := int64(0)
 	if text, ok := got[revField]; ok {
@@ -325,7 +325,7 @@ func (x *row) check(b []byte, before int64) string {
 		}
 	}
 	if maximum := x.tried.Load(); rev < before || rev > maximum {
-		return fmt.Sprintf("revision %d, between %d and %d would be right", rev, before, maximum)
+		return fmt.Sprintf("revision %d, want %d to %d", rev, before, maximum)
 	}
 	return ""
 }

@@ -270,7 +270,7 @@ func (a *agent) reload(ctx context.Context) {
 	}
 	file, next, err := a.source.Load()
 	if err != nil {
-		a.log.Error("configuration is not taken", "error", err)
+		a.log.Error("configuration is not applied", "error", err)
 		return
 	}
 	fixed := slices.DeleteFunc(config.Changed(a.file, file), func(key string) bool {

@@ -86,7 +86,7 @@ func parseClusterKeys(path, content string) (keys []string, err error) {
 		keys = append(keys, line)
 	}
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("%s has no key", path)
+		return nil, fmt.Errorf("%s contains no key", path)
 	}
 	return keys, nil
 }

@@ -77,7 +77,7 @@ func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal, accept [
 	defer cancel(nil)
 	if budget := a.cfg.LeaveTimeout; budget > 0 {
 		var done context.CancelFunc
-		ctx, done = context.WithTimeoutCause(ctx, budget, fmt.Errorf("leave_timeout of %s has passed", budget))
+		ctx, done = context.WithTimeoutCause(ctx, budget, fmt.Errorf(`"leave_timeout" of %s has passed`, budget))
 		defer done()
 	} else {
 		// Without a timeout, a departure that cannot finish would keep the process from stopping.

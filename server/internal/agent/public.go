@@ -16,7 +16,7 @@ import (
 func (a *agent) setUpApplication(ctx context.Context) error {
 	if a.program.Setup == nil {
 		if a.cfg.PublicAddr != "" {
-			return errors.New("public_addr is set, but this program has no routes of its own; remove the setting")
+			return errors.New(`"public_addr" is set, but this program has no routes of its own; remove the setting`)
 		}
 		return nil
 	}
@@ -25,7 +25,7 @@ func (a *agent) setUpApplication(ctx context.Context) error {
 		return err
 	}
 	if a.cfg.PublicAddr == "" {
-		a.log.Warn("routes of the application are not served; to serve them, set public_addr or --public-addr")
+		a.log.Warn(`routes of the application are not served; to serve them, set "public_addr" or --public-addr`)
 		return nil
 	}
 	l, err := net.Listen("tcp", a.cfg.PublicAddr)
@@ -40,7 +40,7 @@ func (a *agent) setUpApplication(ctx context.Context) error {
 	if s.Addr != "" || s.TLSConfig != nil || s.Handler == nil {
 		l.Close()
 		return errors.New("ConfigureHTTP must keep a Handler, and set neither Addr nor TLSConfig; " +
-			"set public_addr, and put a proxy in front of it for TLS")
+			`set "public_addr", and put a proxy in front of it for TLS`)
 	}
 	s.Handler = holdingAll(s.Handler)
 	s.measures = member.Of(a.node).Caller.Measures

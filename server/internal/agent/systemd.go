@@ -28,7 +28,7 @@ func (a *agent) notify(state string) {
 		conn.Close()
 	}
 	if err != nil {
-		a.log.Debug("systemd is not told", "error", err)
+		a.log.Debug("cannot notify systemd", "error", err)
 	}
 }
 

@@ -78,7 +78,7 @@ func parseGrants(path, content string) (api.Grants, error) {
 		all = append(all, g)
 	}
 	if !operates {
-		return nil, fmt.Errorf("acl.token_file: %s gives nobody the right operate", path)
+		return nil, fmt.Errorf(`acl.token_file: %s gives nobody the "operate" right`, path)
 	}
 	return all, nil
 }
@@ -105,7 +105,7 @@ func ParseGrant(line string) (g api.Grant, err error) {
 			return g, err
 		}
 	default:
-		return g, errors.New("the line does not begin with metrics, read, ask or operate")
+		return g, errors.New(`the line does not begin with "metrics", "read", "ask" or "operate"`)
 	}
 	holder := next()
 	if extra := next(); strings.HasPrefix(extra, "#") {
@@ -127,7 +127,7 @@ func certificateName(name string) (string, error) {
 	role, id, _ := strings.Cut(name, "/")
 	_, err := transport.Name(transport.DefaultCluster, role, id)
 	if err != nil || role == transport.RoleMember || strings.Contains(id, ",") {
-		return "", errors.New("certificate: is not followed by client/ID, admin/ID or metrics/ID; " +
+		return "", errors.New(`"certificate:" is not followed by client/ID, admin/ID or metrics/ID; ` +
 			"for the certificate of `cluster tls cert shop --role client`, write certificate:client/shop")
 	}
 	return name, nil
@@ -144,10 +144,10 @@ func unusedGrants(all api.Grants, types []*host.Type, certificates bool) (why []
 	for _, g := range all {
 		if g.Certificate != "" && !certificates {
 			why = append(why, fmt.Sprintf("certificate:%s has no effect: "+
-				"certificates name nobody without tls, or with tls.verify_role = false", g.Certificate))
+				`certificates identify nobody without a "tls" block, or with tls.verify_role = false`, g.Certificate))
 		}
 		if g.Right == api.Open && !g.Permission.Matches(known) {
-			why = append(why, fmt.Sprintf("%q allows nothing: this program has no such method; it has the actor types %s",
+			why = append(why, fmt.Sprintf("%q allows nothing: this program has no such method; its actor types are %s",
 				g.Permission, strings.Join(slices.Sorted(maps.Keys(known)), ", ")))
 		}
 	}
@@ -182,10 +182,10 @@ func tokenHash(token string) (h api.TokenHash, err error) {
 	if digits, ok := strings.CutPrefix(token, "sha256:"); ok {
 		b, err := hex.DecodeString(digits)
 		if err != nil || len(b) != len(h) {
-			return h, fmt.Errorf("sha256: is not followed by the %d hexadecimal digits of a token's hash", 2*len(h))
+			return h, fmt.Errorf(`"sha256:" is not followed by the %d hexadecimal digits of a token's hash`, 2*len(h))
 		}
 		if api.TokenHash(b) == api.HashToken("") {
-			return h, errors.New("sha256: is followed by the hash of an empty text, " +
+			return h, errors.New(`"sha256:" is followed by the hash of an empty text, ` +
 				"which would give the right to all callers without a token")
 		}
 		return api.TokenHash(b), nil

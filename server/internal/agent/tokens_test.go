@@ -25,11 +25,11 @@ func TestReadClusterKeys(t *testing.T) {
 		keys []string
 		says string // in the error; with keys, in a warning
 	}{
-		"":                                {nil, "has no key"},
-		"# none\n":                        {nil, "has no key"},
+		"":                                {nil, "contains no key"},
+		"# none\n":                        {nil, "contains no key"},
 		good + "\nshort\n":                {nil, ":2: a key needs at least 32 characters"},
 		good[1:] + " \r\n\n":              {nil, ":1: a key needs at least 32 characters"},
-		"\ufeff# " + good:                 {nil, "has no key"},
+		"\ufeff# " + good:                 {nil, "contains no key"},
 		"\ufeff# " + phrase + "\n" + good: {nil, ":1: the line follows a byte order mark"},
 		good + " # old":                   {nil, ":1: the line is neither"},
 		"key = " + good:                   {nil, ":1: the line is neither"},
@@ -84,21 +84,21 @@ func TestParseGrants(t *testing.T) {
 		!reflect.DeepEqual(got, want) {
 		t.Errorf("certificates: %v, %v", got, err)
 	}
-	const name = "f:1: certificate: is not followed by client/ID, admin/ID or metrics/ID"
+	const name = `f:1: "certificate:" is not followed by client/ID, admin/ID or metrics/ID`
 	for text, want := range map[string]string{
-		"read " + token:                    "gives nobody the right operate",
-		"# none\nwrite " + token:           "f:2: the line does not begin with metrics, read, ask or operate",
-		"ask bank " + token:                "f:1: ask is not followed by a permission; write ask TYPE.METHOD",
-		"ask " + token:                     "f:1: ask is not followed by a permission",
+		"read " + token:                    `gives nobody the "operate" right`,
+		"# none\nwrite " + token:           `f:2: the line does not begin with "metrics", "read", "ask" or "operate"`,
+		"ask bank " + token:                `f:1: "ask" is not followed by a permission; write ask TYPE.METHOD`,
+		"ask " + token:                     `f:1: "ask" is not followed by a permission`,
 		"ask bank.* " + token[1:]:          "f:1: a token needs at least 32 characters",
-		"ask bank.* " + token:              "gives nobody the right operate",
+		"ask bank.* " + token:              `gives nobody the "operate" right`,
 		"operate abc # " + token:           "f:1: a comment would become a part of the token",
 		"operate " + token[1:]:             "f:1: a token needs at least 32 characters",
-		"operate sha256:" + hash[2:]:       "f:1: sha256: is not followed by the 64 hexadecimal digits",
-		"operate sha256:" + hash + "00":    "f:1: sha256: is not followed by the 64 hexadecimal digits",
-		"operate sha256:" + hash[1:] + "g": "f:1: sha256: is not followed by the 64 hexadecimal digits",
+		"operate sha256:" + hash[2:]:       `f:1: "sha256:" is not followed by the 64 hexadecimal digits`,
+		"operate sha256:" + hash + "00":    `f:1: "sha256:" is not followed by the 64 hexadecimal digits`,
+		"operate sha256:" + hash[1:] + "g": `f:1: "sha256:" is not followed by the 64 hexadecimal digits`,
 		"operate sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855": "f:1: " +
-			"sha256: is followed by the hash of an empty text",
+			`"sha256:" is followed by the hash of an empty text`,
 		"operate " + token + " monitoring":              "f:1: the line has too many words",
 		"operate sha256: " + hash:                       "f:1: the line has too many words",
 		"operate SHA256:" + hash:                        "f:1: write a hash as sha256:HEX",

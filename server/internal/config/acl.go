@@ -12,17 +12,18 @@ import (
 func (a *ACL) check() error {
 	for _, h := range a.Hosts {
 		if _, err := netip.ParseAddr(h); err != nil && (h == "" || strings.ContainsAny(h, "/:*@[] ")) {
-			return fmt.Errorf("acl.hosts has %q; write a host name or IP without scheme and port, for example api.example.com", h)
+			return fmt.Errorf("acl.hosts contains %q; write a host name or IP without scheme and port, "+
+				"for example api.example.com", h)
 		}
 	}
 	for _, o := range a.Origins {
 		u, err := url.Parse(o)
 		if err != nil || u.Host == "" || strings.Contains(o, "*") || u.Scheme+"://"+u.Host != strings.ToLower(o) {
-			return fmt.Errorf("acl.origins has %q; write scheme and host as a browser sends them, "+
+			return fmt.Errorf("acl.origins contains %q; write scheme and host as a browser sends them, "+
 				"for example https://app.example.com or http://localhost:3000", o)
 		}
 		if u.Scheme == "https" && u.Port() == "443" || u.Scheme == "http" && u.Port() == "80" {
-			return fmt.Errorf("acl.origins has %q; leave out the default port, as browsers do", o)
+			return fmt.Errorf("acl.origins contains %q; leave out the default port, as browsers do", o)
 		}
 	}
 	return nil

@@ -126,31 +126,31 @@ func (f *File) check(a Agent) error {
 	m := f.Raft.PerformanceMultiplier
 	switch {
 	case a.LogLevel == hclog.NoLevel:
-		return fmt.Errorf("unknown log_level %q; use trace, debug, info, warn, error or off", f.LogLevel)
+		return fmt.Errorf(`unknown "log_level" %q; use trace, debug, info, warn, error or off`, f.LogLevel)
 	case m < minMultiplier || m > maxMultiplier:
 		return fmt.Errorf("raft.performance_multiplier is %v; %v to %v are allowed", m, minMultiplier, maxMultiplier)
 	case f.Ports.HTTP < 0 || f.Ports.HTTP > 65535 || f.Ports.Cluster < 0 || f.Ports.Cluster > 65535:
 		return fmt.Errorf("ports.http is %d and ports.cluster %d; 0 to 65535 are allowed", f.Ports.HTTP, f.Ports.Cluster)
 	case f.Ports.HTTP != 0 && f.Ports.HTTP == f.Ports.Cluster:
-		return fmt.Errorf("ports.http and ports.cluster are both %d; they need to differ", f.Ports.HTTP)
+		return fmt.Errorf("ports.http and ports.cluster are both %d; they must differ", f.Ports.HTTP)
 	case f.Ring.Replicas < 1:
 		return fmt.Errorf("ring.replicas is %d; 1 to %d are allowed", f.Ring.Replicas, ring.MaxReplicas)
 	case f.Membership.MaxVoters < 1:
 		return fmt.Errorf("membership.max_voters is %d; at least 1 is needed", f.Membership.MaxVoters)
 	case f.Limits.HTTPConnections < 1:
-		return fmt.Errorf("limits.http_connections is %d; it needs at least 1", f.Limits.HTTPConnections)
+		return fmt.Errorf("limits.http_connections is %d; it must be at least 1", f.Limits.HTTPConnections)
 	case a.Node.Limits.State < 1<<10 || a.Node.Limits.State > maxMessageLimit:
 		return fmt.Errorf("limits.max_message is %s; 1KiB to %d bytes are allowed", f.Limits.MaxMessage, maxMessageLimit)
 	case zeroLimit(a.Node.Limits) != "":
-		return fmt.Errorf("limits.%s is 0; it needs at least 1", zeroLimit(a.Node.Limits))
+		return fmt.Errorf("limits.%s is 0; it must be at least 1", zeroLimit(a.Node.Limits))
 	case a.Node.Membership.DownAfter < minDownAfter:
 		return fmt.Errorf("membership.down_after is %s; at least %s are needed, or healthy members would lose their keys",
 			a.Node.Membership.DownAfter, minDownAfter)
 	}
 	if a.PlainTokens() && !f.ACL.PlainTokens {
-		return fmt.Errorf("acl.token_file is set without tls, and the API would listen on %s, where others could read the tokens; "+
-			"create certificates with `cluster tls ca` and `cluster tls cert`, or set bind_addr to 127.0.0.1; "+
-			"to allow it anyway, set acl.plain_tokens = true", a.HTTPBind)
+		return fmt.Errorf(`acl.token_file is set without a "tls" block, and the API would listen on %s, `+
+			"where others could read the tokens; create certificates with `cluster tls ca` and `cluster tls cert`, "+
+			`or set "bind_addr" to 127.0.0.1; to allow it anyway, set acl.plain_tokens = true`, a.HTTPBind)
 	}
 	if err := f.checkNames(); err != nil {
 		return err
@@ -197,11 +197,12 @@ func zeroLimit(l chainmail.Limits) string {
 
 func (f *File) checkAddresses() error {
 	if _, _, err := net.SplitHostPort(f.PublicAddr); err != nil && f.PublicAddr != "" {
-		return fmt.Errorf("public_addr is %q; write HOST:PORT, for example 127.0.0.1:8080", f.PublicAddr)
+		return fmt.Errorf(`"public_addr" is %q; write HOST:PORT, for example 127.0.0.1:8080`, f.PublicAddr)
 	}
 	// A colon means a port, unless it is part of an IPv6 address.
 	if _, err := netip.ParseAddr(f.BindAddr); err != nil && strings.Contains(f.BindAddr, ":") {
-		return fmt.Errorf("bind_addr is %q; write a host name or an IP address, and the ports in ports.cluster and ports.http", f.BindAddr)
+		return fmt.Errorf(`"bind_addr" is %q; write a host name or an IP address, `+
+			"and the ports in ports.cluster and ports.http", f.BindAddr)
 	}
 	wild := func(host string) bool { ip := net.ParseIP(host); return ip != nil && ip.IsUnspecified() }
 	// Derive the advertised host as the member will, to recognize its own entry in retry_join.
@@ -211,7 +212,8 @@ func (f *File) checkAddresses() error {
 	}
 	self = strings.Trim(self, "[]")
 	if wild(self) {
-		return fmt.Errorf("advertise %s is a wildcard; write an address that others can dial", f.Advertise)
+		return fmt.Errorf(`the "advertise" address %s is a wildcard; write an address that others can dial`,
+			f.Advertise)
 	}
 	if self == "" && !wild(f.bindHost()) {
 		self = f.bindHost()
@@ -221,7 +223,7 @@ func (f *File) checkAddresses() error {
 	others := 0
 	for _, a := range f.Server.RetryJoin {
 		if err := coordinator.CheckSeed(a); err != nil {
-			return fmt.Errorf("server.retry_join has %w", err)
+			return fmt.Errorf("server.retry_join: %w", err)
 		}
 		if a != net.JoinHostPort(self, strconv.Itoa(f.Ports.Cluster)) {
 			others++
@@ -229,7 +231,8 @@ func (f *File) checkAddresses() error {
 	}
 	// With bootstrap_expect = 1, the member forms the cluster alone and needs no other address.
 	if len(f.Server.RetryJoin) > 0 && others == 0 && f.Server.BootstrapExpect != 1 {
-		return fmt.Errorf("server.retry_join holds only this member (%s); add the address of another member", f.Server.RetryJoin[0])
+		return fmt.Errorf("server.retry_join lists only this member (%s); add the address of another member",
+			f.Server.RetryJoin[0])
 	}
 	return nil
 }

@@ -29,7 +29,7 @@ func Read(path string) (*File, error) {
 			return nil, err
 		}
 		if len(names) == 0 {
-			return nil, fmt.Errorf("read the configuration: %s holds no *.hcl file", path)
+			return nil, fmt.Errorf("read the configuration: %s contains no *.hcl file", path)
 		}
 		slices.Sort(names)
 	}
