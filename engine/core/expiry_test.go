@@ -89,6 +89,22 @@ func TestExpiryGoesOnWithoutUnfilledReplica(t *testing.T) {
 	}
 }
 
+// An agreement to the time is neither an acknowledgement nor a refusal.
+func TestExpiryIgnoresAgreement(t *testing.T) {
+	for agreeing, want := range map[string]int{"b": 1, "bc": 0} {
+		s := newExpiryScene(t, "")
+		s.drop = func(m protocol.Message) bool {
+			if b, ok := m.Body.(*protocol.Accepted); ok && strings.Contains(agreeing, m.From) {
+				b.Code = protocol.CodeAgreed
+			}
+			return false
+		}
+		if s.try(); s.deletes != want || len(s.runs) > 0 {
+			t.Errorf("%s agree: got %d deletes and the runs %v, want %d and none", agreeing, s.deletes, s.runs, want)
+		}
+	}
+}
+
 func TestExpiryIsPublishedOnlyAfterCommit(t *testing.T) {
 	s := newExpiryScene(t, "")
 	s.drop = func(m protocol.Message) bool { return m.Body.Kind() == protocol.KindAccept && s.now < deleteTimeout }

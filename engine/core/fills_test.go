@@ -609,3 +609,19 @@ func TestAnswerWithoutAFillIsIgnored(t *testing.T) {
 		t.Errorf("got the copy %v, want none", got)
 	}
 }
+
+func TestReceiverTakesTheFloorOfItsSource(t *testing.T) {
+	s := stableSolo(t, "b")
+	want := metaOfB(5, 1).Promised
+	s.receiver.mergeCopy(&s.receiver.refill, "a", &protocol.SentCopy{Meta: protocol.CopyMeta{Promised: want}})
+	if got := s.copies.floor; got != want {
+		t.Errorf("got the floor %v, want %v", got, want)
+	}
+}
+
+func TestAnswerForOneKeyCountsOnlyInItsSession(t *testing.T) {
+	s := &slot{one: &answered{session: 1, by: []string{"a"}}}
+	if same, later := s.answered(1, "a"), s.answered(2, "a"); !same || later {
+		t.Errorf("got %t in the same session and %t in a later one, want true and false", same, later)
+	}
+}

@@ -146,6 +146,12 @@ func TestWholeStateIsSentOnlyIfItIsThatOfTheRound(t *testing.T) {
 			s.write()
 			s.acknowledge("b", "c")
 		}, 0},
+		{"commit in flight, after one that the owner has not stored", func(s *solo) {
+			s.fillDisk("a")
+			s.write()
+			s.acknowledge("b", "c")
+			s.write()
+		}, 0},
 		{"slow commit that needs a full replica", func(s *solo) {
 			s.fillDisk("c")
 			s.write()
@@ -176,6 +182,17 @@ func TestWholeStateIsSentOnlyIfItIsThatOfTheRound(t *testing.T) {
 		}
 		if got != c.wantSeq || c.wantSeq == 0 && len(sent) > 0 {
 			t.Errorf("%s: got %d states, the last with number %d, want number %d", c.name, len(sent), got, c.wantSeq)
+		}
+	}
+}
+
+func TestFullReplicaStoresNoNewState(t *testing.T) {
+	for full, want := range map[string]bool{"b": false, "c": true} {
+		s := stableSolo(t, "b")
+		s.fillDisk(full)
+		s.hear("a", s.commitOf(5, 1))
+		if got := !s.meta().Stamp.IsZero(); got != want {
+			t.Errorf("%s is full: got stored = %t, want %t", full, got, want)
 		}
 	}
 }

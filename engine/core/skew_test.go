@@ -135,6 +135,28 @@ func TestWriteCommitsWhileItsQuorumSharesTheTime(t *testing.T) {
 	}
 }
 
+func TestTimesAreSkewedOnlyIfKnownAndFarApart(t *testing.T) {
+	for other, want := range map[uint64]bool{0: false, 89: true, 90: false, 110: false, 111: true} {
+		if isSkewed(100, other) != want || isSkewed(other, 100) != want {
+			t.Errorf("100 and %d: got skewed = %t, want %t", other, !want, want)
+		}
+	}
+}
+
+func TestSkewedReplicaStoresOnlyItsOwnCommit(t *testing.T) {
+	for from, want := range map[string]bool{"a": false, "b": true} {
+		s := stableSolo(t, "b")
+		s.step(&Tick{Wall: uint64(hour)})
+		m := s.cluster.message(1, "b", s.commitOf(5, 1))
+		m.From = from
+		m.FromInc = uint64(from[0]-'a') + 1
+		s.step(&Recv{m})
+		if got := !s.meta().Stamp.IsZero(); got != want {
+			t.Errorf("commit of %s: got stored = %t, want %t", from, got, want)
+		}
+	}
+}
+
 // No disk finishes a sync, so only early messages arrive.
 func TestOwnerStoresDuringSyncOfOnlyOtherReplica(t *testing.T) {
 	for _, c := range []struct {
@@ -170,5 +192,55 @@ func TestOwnerStoresDuringSyncOfOnlyOtherReplica(t *testing.T) {
 		if len(s.codes) > 0 {
 			t.Errorf("%s: got the answers %v after only the owner's sync, want none", c.name, s.codes)
 		}
+	}
+}
+
+// timedOwnerSolo is like ownerSolo, in a cluster whose replicas check the time of commits.
+func timedOwnerSolo(t *testing.T) *solo {
+	s := ownerSolo(t)
+	s.edit(func(v *protocol.Placement) { v.Cluster = upgrade.CommitTimes })
+	return s
+}
+
+func TestBatchKeepsTheTimeOfItsFirstWrite(t *testing.T) {
+	s := ownerSolo(t)
+	s.write() // the next two wait for its round
+	for _, wall := range []protocol.Time{hour, 2 * hour} {
+		s.step(&Tick{Wall: uint64(wall)})
+		s.write()
+	}
+	s.acknowledge("b")
+	if got, want := s.owner.proposer.wallOf(s.owner.activationOf(s.key)), uint64(hour/second); got != want {
+		t.Errorf("got a commit with the time %d, want %d", got, want)
+	}
+}
+
+func TestAgreementIsNotAnAnswer(t *testing.T) {
+	s := timedOwnerSolo(t)
+	s.write()
+	a := s.owner.activationOf(s.key)
+	s.answerRound(a.op, protocol.CodeAgreed, "b")
+	if got := a.answer("b"); got != nil || !a.hasAcked("a") {
+		t.Errorf("got the answer %+v of b and stored = %t, want none and true", got, a.hasAcked("a"))
+	}
+}
+
+func TestOwnerNeedsNoAgreementToConfirmARead(t *testing.T) {
+	s := timedOwnerSolo(t)
+	s.read()
+	if !s.owner.activationOf(s.key).hasAcked("a") {
+		t.Error("got no confirmation of the owner, want it at once")
+	}
+}
+
+func TestSoleReplicaNeedsNoAgreement(t *testing.T) {
+	s := newSolo(t, "a")
+	v := s.next(protocol.Stable, "a", "a")
+	v.Cluster = upgrade.CommitTimes
+	s.adopt(v)
+	s.pass(20 * ms)
+	s.write()
+	if got := last[*Reply](s).Result.Code; got != protocol.CodeOK {
+		t.Errorf("got %s, want success", got)
 	}
 }
