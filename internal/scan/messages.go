@@ -88,6 +88,7 @@ func messagesOf(ctx context.Context, r *Scanner, q admin.MessageQuery, status me
 func (r *Scanner) appendMessages(
 	out []admin.Message, from admin.Address, pages map[string][]byte, want messages.Status,
 ) []admin.Message {
+	first := len(out)
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		m, status, err := messages.ParseListed(protocol.Key{Type: from.Type, Name: from.Key}, name, pages[name])
 		x := admin.Message{ID: m.ID, From: from, To: admin.Address{Type: m.To.Type, Key: m.To.Name}, Method: m.Method,
@@ -115,7 +116,22 @@ func (r *Scanner) appendMessages(
 			out = append(out, x)
 		}
 	}
+	if want == messages.Dead {
+		slices.SortStableFunc(out[first:], func(a, b admin.Message) int { return compareIDs(a.ID, b.ID) })
+	}
 	return out
+}
+
+// compareIDs orders message IDs by the values of their numbers, so that 99 comes before 100.
+func compareIDs(a, b string) int {
+	isSeparator := func(r rune) bool { return strings.ContainsRune(".@:", r) }
+	isNumber := func(part string) bool { return '0' <= part[0] && part[0] <= '9' }
+	return slices.CompareFunc(strings.FieldsFunc(a, isSeparator), strings.FieldsFunc(b, isSeparator), func(x, y string) int {
+		if isNumber(x) && isNumber(y) && len(x) != len(y) {
+			return cmp.Compare(len(x), len(y))
+		}
+		return cmp.Compare(x, y)
+	})
 }
 
 // maxExplained limits how many receivers are asked, in one listing of message queues, why a
