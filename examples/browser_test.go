@@ -20,11 +20,12 @@ import (
 // browser is a headless Chromium. It takes commands of the DevTools protocol, each a JSON object
 // that ends with a zero byte.
 type browser struct {
-	t       *testing.T
-	to      *os.File
-	from    *bufio.Reader
-	id      int
-	session string // of the page
+	t        *testing.T
+	to       *os.File
+	from     *bufio.Reader
+	id       int
+	session  string      // of the page
+	watchdog *time.Timer // kills a browser that does not answer a command
 }
 
 // openPage opens a page in a new browser.
@@ -54,27 +55,45 @@ func openPageAt(t *testing.T, home, url string) *browser {
 	}
 	in.Close()
 	out.Close()
-	stop := time.AfterFunc(2*waitTimeout, func() { cmd.Process.Kill() }) // ends all calls that still wait
 	b := &browser{t: t, to: to, from: bufio.NewReader(from)}
+	b.watchdog = time.AfterFunc(2*waitTimeout, func() { cmd.Process.Kill() })
 	t.Cleanup(func() {
 		b.session = ""
 		b.call("Browser.close", nil, nil) // also ends the processes of its pages
 		cmd.Wait()
-		stop.Stop()
+		b.watchdog.Stop()
 		to.Close()
 		from.Close()
 	})
+	b.openTab(url)
+	return b
+}
+
+// openTab opens a page in a new tab, which hides the earlier ones. Later commands go to the new tab.
+func (b *browser) openTab(url string) {
+	b.t.Helper()
+	b.session = ""
 	var page struct{ TargetID, SessionID string }
 	b.call("Target.createTarget", map[string]any{"url": url}, &page)
 	b.call("Target.attachToTarget", map[string]any{"targetId": page.TargetID, "flatten": true}, &page)
 	b.session = page.SessionID
 	b.await(`location.href != "about:blank"`)
-	return b
+}
+
+// maxConnections is how many connections a browser opens to one host over HTTP/1.1, for all its tabs.
+const maxConnections = 6
+
+// returnTo brings the tab of an earlier session to the front.
+func (b *browser) returnTo(session string) {
+	b.t.Helper()
+	b.session = session
+	b.call("Page.bringToFront", nil, nil)
 }
 
 // call sends a command and waits for its result. Events are skipped.
 func (b *browser) call(method string, params, result any) {
 	b.t.Helper()
+	b.watchdog.Reset(2 * waitTimeout)
 	b.id++
 	command := map[string]any{"id": b.id, "method": method, "params": params}
 	if b.session != "" {
@@ -280,12 +299,21 @@ func livePage(t *testing.T, program string) {
 		put("/events/gig", `{"seats": 50, "cents": 2500}`)
 		put("/customers/ada", `{"email": "ada@example.com"}`)
 		b.shows("notice", "")
-		b.shows("seats", "50")
+		b.shows("seats", "50 free")
 		put("/holds/gig/"+seat, `"ada"`)
-		b.await(`[...document.querySelectorAll("main .held")].map(x => x.innerText).join() == ` + seat)
+		b.await(fmt.Sprintf(`[...document.querySelectorAll("main .held")].map(x => x.innerText).join() == "%s\nheld"`, seat))
 	}
 	b.shows("notice", "does not exist yet")
 	hold("7")
+	b.await(`document.title == "Seats for gig" && document.querySelector("h1").innerText == document.title`)
+	first := b.session
+	for range maxConnections {
+		b.openTab(base + "/events/gig/live")
+		b.shows("seats", "7 held")
+	}
+	put("/holds/gig/8", `"ada"`)
+	b.returnTo(first)
+	b.shows("seats", "6 free 7 held 8 held 9 free")
 	b.fitsPhone("seats")
 	b.screenshot("seats")
 

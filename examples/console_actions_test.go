@@ -126,7 +126,7 @@ func TestConsoleActsOnce(t *testing.T) {
 		}
 		b.goTo("#/workflows/order/" + id)
 		pressTwice("#signals button")
-		b.receipt("The run has taken the signal")
+		b.receipt("The run received the signal")
 		b.shows("steps", "second approval waiting")
 	}
 
@@ -148,7 +148,27 @@ func TestConsoleActsOnce(t *testing.T) {
 	b.choose("#cancel")
 	b.element("#sure:focus")
 	b.press("Enter")
-	b.shows("sure", "Cancel the run?")
+	b.shows("sure", "Cancel the run order/o1?")
+	b.shows("run", "Status waiting")
+}
+
+// Wherever the button of a question is on a phone, a second tap on that spot does not answer the question.
+func TestConsoleAsksAwayFromTheFinger(t *testing.T) {
+	b := openPage(t, serveConsole(t, startShop(t))+"#/workflows/order/o1")
+	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": 390, "height": 660, "deviceScaleFactor": 1, "mobile": true}, nil)
+	b.login("call")
+	for top := 200; top <= 500; top += 25 {
+		b.await(fmt.Sprintf(`Object.assign(%s.style, {position: "fixed", zIndex: 1, top: "%dpx"})`, b.element("#cancel"), top))
+		at := b.center("#cancel")
+		b.clickAt(at, 1)
+		b.shows("sure", "Cancel the run order/o1?")
+		b.clickAt(at, 1)
+		if b.text("sure") == "" {
+			t.Fatalf("a second tap at %v closed the question", at)
+		}
+		b.choose("#sure [name=close]")
+		b.await(`!document.getElementById("sure")`)
+	}
 	b.shows("run", "Status waiting")
 }
 
@@ -216,7 +236,7 @@ func TestConsoleRepeatsSafely(t *testing.T) {
 		b.shows("receipt", "It may have taken effect")
 		p.lose.Store(0)
 		b.choose(sendAgain)
-		b.receipt("Answer 1000 This has repeated")
+		b.receipt("Answer 1000 This was a retry")
 		checkBalance(t, n, key, 1000)
 	}
 
@@ -245,7 +265,7 @@ func TestConsoleRepeatsSafely(t *testing.T) {
 	b.writeCredit("5 ")
 	b.readable("unsettled")
 	b.choose("#call button")
-	b.receipt("Answer 5 This has repeated")
+	b.receipt("Answer 5 This was a retry")
 	b.shows("unsettled", "")
 	checkBalance(t, n, "bob", 5)
 
@@ -261,8 +281,8 @@ func TestConsoleRepeatsSafely(t *testing.T) {
 	b.receipt("Answer 7")
 
 	p.isDown.Store(true)
-	b.shows("health", "This member does not answer")
-	b.await(`document.title == "This member does not answer"`)
+	b.shows("health", "Member dev does not answer")
+	b.await(`document.title == "Member dev does not answer"`)
 	b.choose("#state .title button")
 	b.shows("state", "may be out of date")
 	p.isDown.Store(false)
@@ -303,15 +323,15 @@ func TestConsoleShowsWhatARunDoes(t *testing.T) {
 	b.click("#signals textarea")
 	b.write("3")
 	b.doubleClick("#signals button")
-	b.receipt(`The run has answered Answer "3 cost 12 EUR"`)
-	b.shows("run", "The step ship has begun, so the run cannot be canceled")
+	b.receipt(`The run answered Answer "3 cost 12 EUR"`)
+	b.shows("run", "Step ship has started, so the run cannot be canceled")
 	b.offers("")
 
 	b.goTo("#/workflows/sale/stuck")
 	b.offers("Cancel the run, Send quote")
 	b.choose("#cancel")
 	b.doubleClick("#sure button")
-	b.receipt("The run is told to stop")
+	b.receipt("The run was asked to stop")
 	b.shows("run", "the bank is closed")
 	b.offers("")
 	b.goTo("#/workflows")

@@ -132,6 +132,38 @@ func TestConsoleAbortsWhatItAskedAbout(t *testing.T) {
 	}
 }
 
+// The dialog lists a member that starts while it is open, and does not undo what others have changed meanwhile.
+func TestConsolePlansWithNewMembers(t *testing.T) {
+	var answer atomic.Value
+	answer.Store(overview("null"))
+	b := openConsole(t, map[string]func() string{
+		"/v1/overview":     func() string { return answer.Load().(string) },
+		"/v1/changes:plan": func() string { return `{"steps": [{"step": "+d"}], "checks": []}` },
+		"/v1/changes":      func() string { return `{"id": "c-1"}` },
+	})
+	b.choose("#edit")
+	b.shows("plan", "start a member on it with retry_join")
+	b.click("#plan input[value=d]")
+	answer.Store(strings.Replace(overview("null"), `{"id": "d"`, `{"id": "a", "state": "active"}, {"id": "b", "state": "standby"}, {"id": "d"`, 1))
+	b.click("#plan input[value=b]")
+	b.element("#plan input[value=b]:checked")
+	b.choose("#plan button:enabled:not([name])")
+	b.receipt(`{"add":["b","d"],"remove":[]`)
+}
+
+// A member that freezes does not look healthy until the request times out.
+func TestConsoleDoubtsASilentMember(t *testing.T) {
+	healthy := strings.NewReplacer(`"health": {}`, `"health": {"level": "good", "text": "All 3 members are up"}`,
+		`"cluster_id"`, `"member": "a", "cluster_id"`).Replace(overview("null"))
+	var frozen gate
+	b := openConsole(t, map[string]func() string{"/v1/overview": func() string { frozen.pass(); return healthy }})
+	b.shows("health", "All 3 members are up")
+	thaw := frozen.close(t)
+	b.shows("health", "Member a is slow to answer")
+	thaw()
+	b.shows("health", "All 3 members are up")
+}
+
 // Red means trouble, so no ID gives a healthy member that color.
 func TestConsoleShowsNoHealthyMemberInRed(t *testing.T) {
 	var members []string

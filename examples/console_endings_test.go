@@ -85,7 +85,7 @@ func (r *replacement) begin(b *browser) {
 	b.shows("plan", "1 step: +e −d e inherits the tokens of d")
 	b.screenshot("swap-plan")
 	b.doubleClick("#plan button:enabled")
-	b.receipt("has begun")
+	b.receipt("has started")
 	b.shows("change", "+e −d, copying Do not switch off or erase d.")
 	b.shows("change", "e inherits the tokens of d")
 }
@@ -146,7 +146,7 @@ func TestConsoleTellsItsMembersEndFromACrash(t *testing.T) {
 		r.consoleOfD.Listener.Close()
 		r.consoleOfD.CloseClientConnections()
 		internalmember.Of(r.nodes[3]).Crash()
-		b.shows("health", "has stopped answering before it has left")
+		b.shows("health", "stopped answering before it finished leaving")
 		b.shows("health", "do not switch off or erase d")
 		b.shows("change", "")
 		b.screenshot("own-crash")
@@ -161,7 +161,7 @@ func TestConsoleWarnsUntilTheGoalIsReached(t *testing.T) {
 	b := openConsole(t, map[string]func() string{
 		"/v1/overview": func() string { return overview(`null, "endings": [` + endings.Load().(string) + `]`) },
 	})
-	b.shows("endings", "Do not switch off or erase n4. The change c-2, to remove n4, is not finished.")
+	b.shows("endings", "Do not switch off or erase n4. Change c-2, to remove n4, is not finished.")
 	b.offers("Change")
 	const aborted = `{"id": "c-3", "remove": ["n5"], "ended_at": 1, "goal": {"outcome": "aborted"}, "leavers": {%q: ["n5"]}}`
 	endings.Store(fmt.Sprintf(aborted, "needed"))

@@ -23,7 +23,7 @@ func (b *browser) helpsRun() {
 	b.goTo("#/workflows/order/o1")
 	b.offers("Cancel the run, Send approved")
 	b.doubleClick("#signals button")
-	b.receipt("The run has taken the signal")
+	b.receipt("The run received the signal")
 	b.choose("#cancel")
 	b.doubleClick("#sure button")
 	b.receipt("Cancel order/o1 The run is")
@@ -69,6 +69,7 @@ func TestConsoleOffersWhatATokenMayAsk(t *testing.T) {
 	b.login("support-staff")
 	b.helpsRun()
 	b.offersMethods("ada", "get")
+	b.await(`!document.querySelector("footer").innerText.includes("read")`) // this token can do more
 }
 
 // An application grants the right write by its own login, and only for some keys.

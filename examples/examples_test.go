@@ -47,6 +47,8 @@ func TestExamples(t *testing.T) {
 	chat := filepath.Join(bin, "chat")
 	t.Run("chat", func(t *testing.T) { t.Parallel(); session(t, chat) })
 	t.Run("chat page", func(t *testing.T) { t.Parallel(); chatPage(t, chat) })
+	t.Run("chat drafts", func(t *testing.T) { t.Parallel(); chatDrafts(t, chat) })
+	t.Run("chat rooms", func(t *testing.T) { t.Parallel(); chatRooms(t, chat) })
 	t.Run("live page", func(t *testing.T) { t.Parallel(); livePage(t, tickets) })
 	t.Run("console", func(t *testing.T) { consoleFindsFailedRun(t, tickets) }) // alone, because it is busy for minutes
 	t.Run("browser", func(t *testing.T) {

@@ -159,14 +159,14 @@ function ReceiptDialog({ receipt, overview }) {
     sending: () => html`<${Verdict} level="busy">Sending…<//>`,
     done: () => html`
       <${outcomes[action.kind]} action=${action} answer=${answer} overview=${overview} />
-      ${isRepeat && html`<p>This has repeated an attempt that had no answer.${isRemembered && " It has taken effect only once."}</p>`}`,
+      ${isRepeat && html`<p>This was a retry of an attempt that got no answer.${isRemembered && " It took effect only once."}</p>`}`,
     refused: () => isRepeat && action.isSetting
-      ? html`<${Verdict} level="warning">The repeat is refused, but the first attempt may have taken effect<//>`
-      : html`<${Verdict} level="bad">${action.reads ? "It has failed" : "It has not taken effect"}<//>`,
+      ? html`<${Verdict} level="warning">The retry was refused, but the first attempt may have taken effect<//>`
+      : html`<${Verdict} level="bad">${action.reads ? "The query failed" : "It has not taken effect"}<//>`,
     unknown: () => html`
       <${Verdict} level="warning">It may have taken effect<//>
       <p>${isRemembered ? "Send it again to find out. That is safe: it takes effect at most once."
-        : "Look at the state. The idempotency key may have expired, so a repeat could take effect again."}</p>`,
+        : "Check the state first. The idempotency key may have expired, so a retry could take effect again."}</p>`,
   };
   return html`<${Dialog} id="receipt" title=${action.title} action=${mayRepeat && "Send again"} isLocked=${state === "sending"}
     onSubmit=${() => shown === receipt && send(action)} onClose=${close}>

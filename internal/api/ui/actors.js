@@ -1,9 +1,10 @@
 // The pages about actors: their types, the keys of a type, and one actor.
 
 import { defineAction, Verdict } from "./actions.js";
-import { encodeKey, get, getExact, keyPath, showKey, useAllowed, useLoad } from "./api.js";
+import { encodeKey, get, getExact, keyPath, showKey, unquote, useAllowed, useLoad } from "./api.js";
 import {
-  Filters, html, KeyLink, Loaded, NextPage, pageURL, Problem, Reload, Section, Table, Time, Title, useState, Value,
+  cursorOf, Filters, html, KeyLink, Loaded, Pager, pageURL, Problem, QueryPager, Reload, SearchField, SearchHint, Section, Table, Time,
+  Title, useState, Value,
 } from "./components.js";
 import { count, few, percent } from "./format.js";
 import { Log } from "./logs.js";
@@ -13,7 +14,7 @@ const pageSize = 50;
 export function TypesPage({ overview, query }) {
   const methods = useLoad(get, "types");
   const indexes = useLoad(getIndexes, "indexes", () => 5000);
-  const deadLetters = useLoad(getExact, "messages?" + new URLSearchParams({ dead: true, limit: 20, after: query.get("after") ?? "" }));
+  const deadLetters = useLoad(getExact, "messages?" + new URLSearchParams({ dead: true, limit: 20, after: cursorOf(query) }));
   const types = overview.types.filter(type => !overview.workflows.includes(type) && !overview.topics.includes(type));
   const keyCount = type => overview.totals?.find(x => x.type === type)?.keys.toLocaleString("en") ?? "–";
   const indexRow = x => {
@@ -40,7 +41,7 @@ export function TypesPage({ overview, query }) {
 const getIndexes = async path => await get(path) ?? [];
 
 function indexState(x) {
-  if (x.missing_on) return `waits for the upgrade of ${few(x.missing_on).join(", ")}`;
+  if (x.missing_on) return `waiting for the upgrade of ${few(x.missing_on).join(", ")}`;
   const state = x.unindexed ? `building, ${percent(x.indexed / (x.indexed + x.unindexed))}` : "ready";
   return state + (x.problem ? "; " + x.problem : "");
 }
@@ -52,18 +53,21 @@ function DeadLetters({ overview, page, query }) {
     html`<${Time} at=${m.since} />`,
     html`${m.body_base64 && "In base64: "}<${Value} value=${m.body_base64 ?? m.body} /><small class="wrong">${m.why}</small>`,
   ];
-  return html`<${Section} id="dead" title="Dead letters"><${Loaded} of=${page}>${({ messages, next }) => html`
-    <${Table} columns=${["From", "To", "Failed", "Message"]} rows=${messages.map(row)} empty="There are none." />
-    <${NextPage} query=${query} after=${next}>More dead letters<//>`}
-  <//><//>`;
+  return html`<${Section} id="dead" title="Dead letters">
+    <${QueryPager} page=${page} query=${query} />
+    <${Loaded} of=${page}>${({ messages }) => html`
+      <${Table} columns=${["From", "To", "Failed", "Message"]} rows=${messages.map(row)} empty="There are none." />`}
+    <//>
+  <//>`;
 }
 
 // KeysPage lists the keys that begin with a text, or those that have it as their value in an index.
 export function KeysPage({ overview, type, query }) {
   const index = query.get("index") ?? "";
-  const text = query.get("search") ?? "";
-  const after = query.get("after") ?? ""; // a result of encodeKey, or the cursor of an index
-  const indexQuery = new URLSearchParams({ ...text && { value: text }, after, limit: pageSize, entries: false });
+  const typed = query.get("search") ?? "";
+  const text = unquote(typed);
+  const after = cursorOf(query); // a result of encodeKey, or the cursor of an index
+  const indexQuery = new URLSearchParams({ ...typed && { value: text }, after, limit: pageSize, entries: false });
   const page = useLoad(getKeys, index
     ? `indexes/${encodeURIComponent(type)}/${encodeURIComponent(index)}?${indexQuery}`
     : `actors?${new URLSearchParams({ type, prefix: text, limit: pageSize, entries: false })}&after=${after}`);
@@ -76,11 +80,12 @@ export function KeysPage({ overview, type, query }) {
           <option value="">By key</option>
           ${indexes.map(name => html`<option value=${name}>By ${name}</option>`)}
         </select>`}
-        <input key=${text} name="search" type="search" defaultValue=${text} placeholder=${index ? "Exact value" : "Key begins with"} />
+        <${SearchField} name="search" label=${index ? "Exact value" : "Key begins with"} text=${typed} />
       <//>
-      <${Loaded} of=${page}>${({ items, next }) => html`
+      <${QueryPager} page=${page} query=${query} />
+      <${Loaded} of=${page}>${({ items }) => html`
         <${KeyTable} type=${type} declared=${overview.fields[type]} items=${items} hasOwners=${!index} />
-        <${NextPage} query=${query} after=${next}>Next keys<//>
+        ${page.data?.items.length === 0 && html`<${SearchHint} text=${typed} />`}
         ${!index && text && items[0]?.key !== text && html`<p class="actions">
           <a href=${pageURL("actors", type, { key: text })}>Open the key ${showKey(encodeKey({ key: text }))}</a>
         </p>`}`}
@@ -104,7 +109,7 @@ function KeyTable({ type, declared, items, hasOwners }) {
   };
   const row = item => [
     html`<a href=${pageURL("actors", type, item)}>${showKey(encodeKey(item))}</a>
-      ${(item.old || item.newer) && html`<small>has another schema version</small>`}
+      ${(item.old || item.newer) && html`<small>has a different schema version</small>`}
       ${item.error && html`<small class="wrong">${item.error}</small>`}`,
     ...fields.map(f => item.value?.[f.name] !== undefined && cell(f, item.value[f.name])),
     ...hasOwners ? [item.member] : [],
@@ -144,10 +149,10 @@ export function ActorPage({ overview, type, encodedKey, query }) {
       <${MethodChoice} methods=${methods} type=${type} encodedKey=${encodedKey} />`}
     <//><//>
     <${Section} id="replicas" title="Replicas"><${Loaded} of=${replicas}>${all => html`
-      <${Table} columns=${["Member", "Stamp", "Pages", "Activation", "Waits for"]} rows=${all.map(replicaRow)} />`}
+      <${Table} columns=${["Member", "Stamp", "Pages", "Activation", "Waiting for"]} rows=${all.map(replicaRow)} />`}
     <//><//>
-    <${Section} id="reminders" title="Reminders and messages that wait"><${Loaded} of=${waiting}>${({ messages }) => html`
-      <${Table} columns=${["Name", "To", "Method", "Due", "Why it waits"]} rows=${messages.map(waitingRow)} empty="There are none." />`}
+    <${Section} id="reminders" title="Reminders and pending messages"><${Loaded} of=${waiting}>${({ messages }) => html`
+      <${Table} columns=${["Name", "To", "Method", "Due", "Reason"]} rows=${messages.map(waitingRow)} empty="There are none." />`}
     <//><//>
     <${DeadLetters} overview=${overview} page=${deadLetters} query=${query} />`;
 }
@@ -170,17 +175,16 @@ function Container({ first, statePath }) {
   const isBlob = first.container === "blob";
   const columns = { map: ["Key", "Value"], list: ["Index", "Value"], blob: ["Offset", "Bytes in base64"] }[first.container];
   const row = e => [showKey(encodeKey(e)), html`<${Value} value=${e.value} error=${e.error} />`];
-  const { len = 0, next } = page.data ?? { len: first.len };
+  const { len = 0 } = page.data ?? first;
+  // The section of a log is refreshed by itself, so a count here would contradict it.
+  if (first.container === "log" && !first.error) return "log, shown below";
   return html`
     ${first.error ? html`<${Value} error=${first.error} />`
       : `${first.container} of ${isBlob ? count(len, "byte", "bytes") : count(len, "entry", "entries")}`}
+    <${Pager} page=${page} cursors=${cursors} setCursors=${setCursors} />
     <${Loaded} of=${page}>${({ entries }) => entries && html`
       <${Table} columns=${columns} rows=${entries.map(row)} />`}
-    <//>
-    ${first.next && html`<p class="actions">
-      <button class="quiet repeats" disabled=${!cursors.length} onClick=${() => setCursors(cursors.slice(0, -1))}>Previous</button>
-      <button class="quiet repeats" name="next" disabled=${!next} onClick=${() => setCursors([...cursors, next])}>Next</button>
-    </p>`}`;
+    <//>`;
 }
 
 /** Answer shows what a method has answered. */

@@ -4,6 +4,7 @@ import { useEffect, useState } from "./lib/hooks.js";
 
 const tokenItem = "chainmail-token"; // in the session's storage, which ends with the tab
 const timeoutMs = 15000;
+const lateMs = 3000; // a healthy member answers sooner
 const retryMs = 2000; // after a read has failed for a reason that may pass
 const watchSeconds = 10; // of a blocking query; less than timeoutMs
 const allowedRefreshMs = 10000; // the token file may change at any time
@@ -47,7 +48,7 @@ async function request(path, read, options = {}) {
   } catch (error) {
     if (error.status) throw error;
     // The connection has failed, or the body is cut off, or it is a page such as the login of a proxy.
-    throw unreachable(error.name === "TimeoutError" ? `No answer has arrived within ${timeoutMs / 1000} s.` : "No answer has arrived.");
+    throw unreachable(error.name === "TimeoutError" ? `The request timed out after ${timeoutMs / 1000} s.` : "The request got no answer.");
   }
 }
 
@@ -65,8 +66,8 @@ function failureOf({ status, type, code, detail, hint, unknown_outcome, expired 
   if (String(type).startsWith("urn:chainmail:")) {
     return { message: detail, hint, status, code, isTransient, isExpired: expired, isUnknown: unknown_outcome || code === "internal" };
   }
-  if (status >= 500) return unreachable(`A proxy has answered ${status} in place of the member.`, status);
-  return { message: `A proxy or the application has refused the request with the status ${status}.`, status, isTransient };
+  if (status >= 500) return unreachable(`A proxy answered with status ${status} instead of the member.`, status);
+  return { message: `A proxy or the application refused the request with status ${status}.`, status, isTransient };
 }
 
 // parseExact keeps the digits of integers that a Number would round. Those become JSON.rawJSON
@@ -114,6 +115,7 @@ export function reload() {
 
 // useLoad returns { data, error } for load(path). After each answer, intervalOf(data) may return the
 // milliseconds until the next request. A transient error is retried, and keeps the last data.
+// Until a new path has an answer, previous has the data of the old one. isLate is set while an answer is overdue.
 export function useLoad(load, path, intervalOf = () => 0) {
   const [result, setResult] = useState({});
   const [reloads, setReloads] = useState(0);
@@ -121,7 +123,10 @@ export function useLoad(load, path, intervalOf = () => 0) {
     let timer, isObsolete = false;
     const reloadPart = () => setReloads(n => n + 1);
     const poll = async () => {
+      if (isObsolete) return;
+      timer = setTimeout(() => setResult(last => ({ ...last, isLate: true })), lateMs);
       const { data, error } = await load(path).then(data => ({ data }), error => ({ error }));
+      clearTimeout(timer);
       if (isObsolete) return;
       setResult(last => ({ path, error, data: error?.isTransient && last.path === path ? last.data : data }));
       const interval = error?.isTransient ? retryMs : intervalOf(data);
@@ -132,7 +137,7 @@ export function useLoad(load, path, intervalOf = () => 0) {
     poll();
     return () => { isObsolete = true; clearTimeout(timer); reloaders.delete(reloadPart); };
   }, [path, reloads]);
-  return result.path === path ? result : {};
+  return result.path === path ? result : { previous: result.data };
 }
 
 /**
@@ -195,6 +200,19 @@ export function showKey(encoded) {
     return JSON.stringify(key).replace(invisible, c => `\\u{${c.codePointAt().toString(16)}}`);
   } catch {
     return encoded + " (not UTF-8)";
+  }
+}
+
+/**
+ * unquote undoes the quoting of showKey or of JSON, so that a search can contain any character. It keeps other texts.
+ * @param {string} text
+ */
+export function unquote(text) {
+  const unescapeCode = (match, hex) => hex ? String.fromCodePoint(Number.parseInt(hex, 16)) : match;
+  try {
+    return text.startsWith('"') ? JSON.parse(text.replace(/\\\\|\\u\{(\w+)\}/g, unescapeCode)).toWellFormed() : text;
+  } catch {
+    return text;
   }
 }
 

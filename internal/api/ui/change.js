@@ -4,7 +4,7 @@ import { defineAction, Verdict } from "./actions.js";
 import { post, useLoad, useWatch } from "./api.js";
 import { Dialog, html, useState } from "./components.js";
 import { Leavers } from "./endings.js";
-import { bytes, count, duration, few, percent, short } from "./format.js";
+import { bytes, count, duration, few, percent, short, withButtons } from "./format.js";
 
 // A member that is up may only be busy. So the advice to remove it is shown only after this time.
 const adviceDelayNs = 60e9;
@@ -12,14 +12,14 @@ const adviceDelayNs = 60e9;
 const stepText = step => step.replace(/(^| )-/g, "$1−");
 
 const steerChange = defineAction("steer", ({ answer: change }) =>
-  html`<${Verdict}>The change ${change.id} is ${change.paused && change.outcome === "running" ? "paused" : change.outcome}<//>`);
+  html`<${Verdict}>Change ${change.id} is ${change.paused && change.outcome === "running" ? "paused" : change.outcome}<//>`);
 
 /** @type {(id: string, verb: "Pause" | "Resume" | "Abort") => void} */
 const steer = (id, verb) =>
-  steerChange({ title: `${verb} the change ${id}`, path: `changes/${encodeURIComponent(id)}:${verb.toLowerCase()}`, isSetting: true });
+  steerChange({ title: `${verb} change ${id}`, path: `changes/${encodeURIComponent(id)}:${verb.toLowerCase()}`, isSetting: true });
 
 const submit = defineAction("submit", ({ answer: change, overview }) => html`
-  <${Verdict}>The change ${change.id} has begun<//>
+  <${Verdict}>Change ${change.id} has started<//>
   ${overview && change.remove?.includes(overview.status.member) && html`<${Departure} overview=${overview} removed=${change.remove} />`}`);
 
 const departingStates = ["leaving", "draining", "left"];
@@ -41,7 +41,7 @@ export function useDeparture(overview) {
 
 /** Departure warns that the page will stop working. */
 export const Departure = ({ overview, removed }) => html`<p class="notice">
-  <span>Member ${overview.status.member} serves this page, and stops when it has left. <${Elsewhere} overview=${overview} removed=${removed} /></span>
+  <span>Member ${overview.status.member} serves this page, and stops after it leaves. <${Elsewhere} overview=${overview} removed=${removed} /></span>
 </p>`;
 
 /**
@@ -60,12 +60,12 @@ export function Change({ change, mayChange }) {
   return html`<section id="change" aria-label="Running change">
     <${Chain} ...${change} />
     <${Leavers} ...${change.leavers} />
-    <ul class="reasons">${reasonsOf(change).map(text => html`<li>${text}</li>`)}</ul>
+    <ul class="reasons">${reasonsOf(change).map(text => html`<li>${mayChange ? withButtons(text) : text}</li>`)}</ul>
     ${mayChange && html`<p class="actions">
       <button id="pause" onClick=${() => steer(change.id, toggle)}>${toggle}</button>
       <button id="abort" class="quiet" onClick=${() => setAbortID(change.id)}>Abort</button>
     </p>`}
-    ${abortID && html`<${Dialog} id="sure" title="Abort the change?" action="Abort" isDangerous
+    ${abortID && html`<${Dialog} id="sure" title="Abort change ${abortID}?" action="Yes, abort it" isDangerous
       onSubmit=${() => steer(abortID, "Abort")} onClose=${() => setAbortID()}>
       <p>Finished steps are kept. The ring stays as it is now.</p>
     <//>`}
@@ -113,10 +113,15 @@ async function loadPlan(body) {
 }
 
 export function PlanDialog({ overview, onClose }) {
-  const [members] = useState(overview.members); // a choice must keep its meaning while the dialog is open
+  const { members } = overview;
   const target = members.filter(m => m.state === "active" || m.state === "joining").map(m => m.id);
-  const [chosen, setChosen] = useState(target);
-  const toggle = id => setChosen(chosen.includes(id) ? chosen.filter(x => x !== id) : [...chosen, id]);
+  // Only the viewer's own choices are stored, by ID. So they keep their meaning if the members change meanwhile.
+  const [choices, setChoices] = useState(new Map());
+  const chosen = members.map(m => m.id).filter(id => choices.get(id) ?? target.includes(id));
+  const toggle = id => {
+    const isWanted = !chosen.includes(id);
+    setChoices(new Map(choices).set(id, isWanted === target.includes(id) ? undefined : isWanted));
+  };
   const request = {
     add: chosen.filter(id => !target.includes(id)),
     remove: target.filter(id => !chosen.includes(id)),
@@ -130,10 +135,11 @@ export function PlanDialog({ overview, onClose }) {
     action=${accept.length > 0 ? "Accept the warnings and apply" : "Apply"} isDangerous=${accept.length > 0}
     isDisabled=${!plan?.checks.every(c => c.ok || c.warning)}>
     <fieldset>
-      <legend>Members that are to hold keys</legend>
+      <legend>Members that should hold keys</legend>
       ${members.map(({ id }) => html`<label>
         <input type="checkbox" value=${id} checked=${chosen.includes(id)} onChange=${() => toggle(id)} />${id}
       </label>`)}
+      <small>To add a machine, start a member on it with <code>retry_join</code> set to this cluster. It then appears here.</small>
     </fieldset>
     <div class="planned" aria-live="polite">
       ${plan && html`<${Plan} ...${plan} overview=${overview} />`}
@@ -149,13 +155,13 @@ function Plan({ steps, inherits, estimate, checks, overview }) {
   return html`
     <p>${count(steps.length, "step", "steps")}: ${few(steps.map(s => stepText(s.step)), 8).join(", ")}</p>
     ${swapsOf(inherits).map(text => html`<p>${text}.</p>`)}
-    <p>${estimate ? estimateText(estimate) : "It is not known how much moves."}</p>
-    ${leaving.length > 0 && html`<p>Then these processes will end: ${few(leaving, 8).join(", ")}. Keep their machines on until the console says that they may be switched off.</p>`}
+    <p>${estimate ? estimateText(estimate) : "The amount of data to move is unknown."}</p>
+    ${leaving.length > 0 && html`<p>Then these members will stop: ${few(leaving, 8).join(", ")}. Keep their machines on until the console says that they may be switched off.</p>`}
     ${leaving.includes(overview.status.member) && html`<${Departure} overview=${overview} removed=${leaving} />`}
     ${checks.filter(c => !c.ok).map(c => html`<p class=${!c.warning && "wrong"}>${c.why}</p>`)}`;
 }
 
 function estimateText(e) {
-  const time = e.duration_ns ? `, in ${duration(e.duration_ns)}, or ${duration(e.busy_duration_ns)} under calls` : "";
+  const time = e.duration_ns ? `, in ${duration(e.duration_ns)}, or ${duration(e.busy_duration_ns)} under load` : "";
   return `About ${count(e.keys, "copy moves", "copies move")}, ${bytes(e.bytes)}${time}.`;
 }

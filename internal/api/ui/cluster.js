@@ -5,15 +5,19 @@ import { Change, PlanDialog } from "./change.js";
 import { Charts } from "./charts.js";
 import { html, KeyLink, Section, Table, Time, useState, useTitle } from "./components.js";
 import { Endings } from "./endings.js";
-import { bytes, count, duration, number, percent } from "./format.js";
+import { bytes, count, duration, number, percent, withButtons } from "./format.js";
 
 // isGone means that the member has stopped during its own removal, so that its last word on changes would mislead.
-export function ClusterPage({ overview, isStale, isGone }) {
+// isLate means that the next overview is overdue, so that good health is in doubt.
+export function ClusterPage({ overview, isStale, isGone, isLate }) {
   const mayChange = useAllowed().data?.change_members && !isStale;
   const link = key => html`<${KeyLink} overview=${overview} of=${key} />`;
+  const adapt = problem => mayChange ? { ...problem, next: withButtons(problem.next) } : problem;
+  const health = isLate && overview.health.level === "good"
+    ? { level: "warning", text: `Member ${overview.status.member} is slow to answer` } : adapt(overview.health);
   return html`
-    ${!isStale && html`<${Health} ...${overview.health}>
-      <${OtherProblems} problems=${overview.status.problems?.slice(1) ?? []} />
+    ${!isStale && html`<${Health} ...${health}>
+      <${OtherProblems} problems=${overview.status.problems?.slice(1).map(adapt) ?? []} />
       ${overview.status.cluster_id && html`<${LastBackup} backup=${overview.status.backup} />`}
     <//>`}
     ${!isGone && overview.change && html`<${Change} change=${overview.change} mayChange=${mayChange} />`}
@@ -26,8 +30,8 @@ export function ClusterPage({ overview, isStale, isGone }) {
           <${Table} columns=${["Key", "Owner", "Messages"]} empty="No key gets many calls."
             rows=${overview.hot.slice(0, 7).map(k => [link(k), k.member, number(k.per_second, 2) + " /s"])} />
         <//>
-        <${Section} id="late" title="Keys that wait">
-          <${Table} columns=${["Key", "Why"]} empty="No caller waits for a key."
+        <${Section} id="late" title="Slow keys">
+          <${Table} columns=${["Key", "Why"]} empty="No caller is waiting for a key."
             rows=${overview.late.map(k => [link(k), `${count(k.calls, "call", "calls")}, ${duration(k.age_ns)}: ${k.why}`])} />
         <//>
       </div>
@@ -50,7 +54,7 @@ export function Health({ level, text, next, children }) {
 
 /** @param {{problems: {level: string, text: string, next?: string}[]}} props */
 const OtherProblems = ({ problems }) => problems.length > 0 && html`<details class="next">
-  <summary>${count(problems.length, "other finding", "other findings")}</summary>
+  <summary>${count(problems.length, "other problem", "other problems")}</summary>
   <ul>${problems.map(p => html`<li data-level=${p.level}>
     <span class="status">${p.text}</span>${p.next && html`<small>Next: ${p.next}</small>`}
   </li>`)}</ul>
@@ -164,12 +168,13 @@ function Events({ events }) {
   const firstEvents = 8;
   const [isExpanded, setExpanded] = useState(false);
   const shown = isExpanded ? events : events.slice(0, firstEvents);
-  return html`<${Section} id="events" title="Events">
+  return html`<section id="events">
+    <div class="title">
+      <h2>Events</h2>
+      ${events.length > firstEvents && html`<button class="quiet" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>
+        ${isExpanded ? "Show fewer" : "Show all"}
+      </button>`}
+    </div>
     <${Table} columns=${["Time", "Event"]} rows=${shown.map(e => [html`<${Time} at=${e.at} />`, e.text])} />
-    ${events.length > firstEvents && html`<p class="actions">
-      <button class="quiet" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>
-        ${isExpanded ? "Only the last ones" : "Older events"}
-      </button>
-    </p>`}
-  <//>`;
+  </section>`;
 }

@@ -1,6 +1,6 @@
 // What all pages share. Preact turns each interpolated text into a text node, whatever it contains.
 
-import { encodeKey, reload, showKey } from "./api.js";
+import { encodeKey, reload, showKey, unquote } from "./api.js";
 import { truncate } from "./format.js";
 import { useLayoutEffect, useRef, useState } from "./lib/hooks.js";
 import htm from "./lib/htm.js";
@@ -49,9 +49,11 @@ export const Problem = ({ id, error }) => error &&
   html`<p id=${id} class="problem" role="alert">${error.message}${error.hint && html`<br />Next: ${error.hint}`}</p>`;
 
 // Loaded shows a result of useLoad. Its child is a function of the data, which is stale beside an error.
-export const Loaded = ({ of: { data, error }, children }) => html`
-  <${Problem} error=${error && data ? { ...error, message: "This may be out of date. " + error.message } : error} />
-  ${data ? children(data) : !error && html`<p class="none" aria-busy="true">Loading…</p>`}`;
+// The previous data stays, dimmed, until the new data arrives. Otherwise the page would shrink and scroll.
+export const Loaded = ({ of: { data, error, previous }, children }) => html`
+  <${Problem} error=${error && data ? { ...error, message: `This may be out of date. ${error.message}` } : error} />
+  ${!data && !error && html`<p class="none" aria-busy="true" hidden=${Boolean(previous)}>Loading…</p>`}
+  ${(data ?? previous) && children(data ?? previous)}`;
 
 // Table has a row for each list of cells. A cell of the last column takes the remaining width.
 // If the columns do not fit, each row wraps, and each cell shows the name of its column.
@@ -119,11 +121,71 @@ export function Filters({ children }) {
   </form>`;
 }
 
-// NextPage links to the same page with another value of the parameter after.
-export function NextPage({ query, after, children }) {
-  const next = new URLSearchParams(query);
-  next.set("after", after);
-  return after && html`<p class="actions"><a rel="next" href=${location.hash.split("?")[0] + "?" + next}>${children}</a></p>`;
+/**
+ * SearchField is a field of Filters. It follows the URL without being replaced, which would lose the focus.
+ * @param {{name: string, label: string, text: string}} props
+ */
+export function SearchField({ name, label, text }) {
+  const ref = useRef();
+  useLayoutEffect(() => { ref.current.value = text; }, [text]);
+  return html`<label><small>${label}</small><input ref=${ref} name=${name} type="search" autocapitalize="off" /></label>`;
+}
+
+/**
+ * SearchHint explains why a search may have found nothing.
+ * @param {{text: string}} props
+ */
+export const SearchHint = ({ text }) => text && html`<p id="hint" class="none" role="status">
+  You searched for <code>${showKey(encodeURIComponent(unquote(text)))}</code>.
+  ${" "}Case, spaces and the encoding of accents must match exactly. For a line break, use quotes: <code>"a\\nb"</code>.
+</p>`;
+
+/**
+ * Pager has the buttons of a paged table. Put it above the table, so that it does not move when the rows change.
+ * @param {{page: {data?: {next?: string}}, cursors: string[], setCursors: (cursors: string[]) => void, labels?: string[]}} props
+ * page is a result of useLoad; cursors has those of the pages after the first, up to the one that is shown
+ */
+export function Pager({ page, cursors, setCursors, labels = ["First", "Previous", "Next"] }) {
+  const next = page.data?.next, isFirst = cursors.length === 0;
+  const isNeeded = useRef(false); // it stays while the first page loads again
+  if (page.data || !isFirst) isNeeded.current = Boolean(next) || !isFirst;
+  // A button with the attribute disabled would lose the focus.
+  const button = (name, label, isDisabled, to) => html`<button class="quiet repeats" name=${name} aria-disabled=${isDisabled}
+    onClick=${() => isDisabled || setCursors(to)}>${label}</button>`;
+  return isNeeded.current && html`<p class="actions pager">
+    ${button("first", labels[0], isFirst, [])}
+    ${button("previous", labels[1], isFirst, cursors.slice(0, -1))}
+    ${button("next", labels[2], !next, [...cursors, next])}
+  </p>`;
+}
+
+/**
+ * QueryPager is a Pager that keeps its cursors in the URL, each as a parameter after.
+ * @param {{page: object, query: URLSearchParams}} props
+ */
+export function QueryPager({ page, query }) {
+  const setCursors = cursors => {
+    const filters = [...query].filter(([name]) => name !== "after");
+    location.hash = `${location.hash.split("?")[0]}?${new URLSearchParams([...filters, ...cursors.map(c => ["after", c])])}`;
+  };
+  return html`<${Pager} page=${page} cursors=${query.getAll("after")} setCursors=${setCursors} />`;
+}
+
+/** @type {(query: URLSearchParams) => string} returns the cursor of the page that a QueryPager has chosen */
+export const cursorOf = query => query.getAll("after").at(-1) ?? "";
+
+const fingerPixels = 24; // how far a second tap may land from the first
+let lastClickY = 0;
+addEventListener("click", e => { lastClickY = e.clientY; }, { capture: true });
+
+/**
+ * avoidPointer moves a dialog whose buttons have opened under the pointer, where a second tap would press one.
+ * @param {HTMLDialogElement} dialog
+ */
+function avoidPointer(dialog) {
+  const { top, height } = dialog.querySelector("form > .actions").getBoundingClientRect();
+  const distance = lastClickY - (top + height / 2);
+  if (Math.abs(distance) < height / 2 + fingerPixels) dialog.style[distance > 0 ? "marginTop" : "marginBottom"] = "1rem";
 }
 
 /**
@@ -135,6 +197,7 @@ export function Dialog({ id, title, action, isDisabled, isDangerous, isLocked, o
   const ref = useRef();
   useLayoutEffect(() => {
     ref.current.showModal();
+    avoidPointer(ref.current);
     (ref.current.querySelector("[autofocus]") ?? ref.current).focus();
   }, []);
   const submit = e => {

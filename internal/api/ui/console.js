@@ -35,7 +35,7 @@ function parseRoute(hash) {
 
 function Console() {
   const { path, section, Page, ...route } = parseRoute(useHash());
-  const { data: overview, error } = useLoad(get, "overview", last => last?.change ? 1000 : 2000);
+  const { data: overview, error, isLate } = useLoad(get, "overview", last => last?.change ? 1000 : 2000);
   const departure = useDeparture(overview);
   const isCurrent = overview && !error;
   const needsAttention = isCurrent && Page !== ClusterPage && overview.health.level !== "good";
@@ -54,7 +54,7 @@ function Console() {
     ${!overview && !error && html`<${Health} text="Connecting" />`}
     ${error && html`<${Outage} error=${error} overview=${overview} ...${departure} />`}
     ${overview && html`<main key=${path} class=${error && "stale"}>
-      <${Page} ...${route} overview=${overview} isStale=${Boolean(error)} isGone=${error && departure.isDeparting} />
+      <${Page} ...${route} overview=${overview} isStale=${Boolean(error)} isLate=${isLate} isGone=${error && departure.isDeparting} />
       <${Footer} ...${overview} />
     </main>`}`;
 }
@@ -68,24 +68,24 @@ function Outage({ error, overview, isDeparting, hasLeft }) {
   if (error.status === 401) {
     // A word processor or a chat changes quotes, and adds characters that cannot be seen.
     const odd = getToken().match(/[^ -~]/u)?.[0].codePointAt().toString(16).toUpperCase().padStart(4, "0");
-    const hint = odd ? `the token has the character U+${odd}, so copy it again, as plain text` : "enter one with the button Token";
+    const hint = odd ? `the token contains the character U+${odd}; copy it again as plain text` : "press Token and enter one";
     return html`<${Health} text=${getToken() ? "The token is not valid" : "A token is needed"} />
       <${Problem} id="problem" error=${{ message: error.message, hint }} />`;
   }
   if (!error.isUnreachable && !isDeparting) { // other errors than transient ones leave no overview
     const isForbidden = error.status === 403;
-    return html`<${Health} level=${!isForbidden && "bad"} text=${isForbidden ? "You may not see this" : "There is no overview"} />
+    return html`<${Health} level=${!isForbidden && "bad"} text=${isForbidden ? "You may not see this" : "The overview is unavailable"} />
       <${Problem} id="problem" error=${error} />`;
   }
   const id = overview?.status.member;
-  let health = { level: "bad", text: "This member does not answer" };
+  let health = { level: "bad", text: `${id ? `Member ${id}` : location.host} does not answer` };
   if (hasLeft) {
     health = { level: "good", text: `Member ${id} has left, and may be switched off` };
   } else if (isDeparting) {
     health = {
       level: "warning",
-      text: `Member ${id} was leaving, and has stopped answering before it has left`,
-      next: `do not switch off or erase ${id}, until the page of another member says that you may`,
+      text: `Member ${id} stopped answering before it finished leaving`,
+      next: `do not switch off or erase ${id} until the page of another member says that you may`,
     };
   }
   return html`
@@ -105,14 +105,14 @@ function Login() {
   return html`
     <button id="access" class="quiet" onClick=${() => setOpen(true)}>Token</button>
     ${isOpen && html`<${Dialog} id="login" title="Token" action="Use" onSubmit=${submit} onClose=${() => setOpen(false)}>
-      <p>It stays in this tab until you close it. The console offers only what it allows.</p>
+      <p>This tab keeps the token until you close it. The console offers only the actions that the token allows.</p>
       <label>Token <input name="token" type="password" autocomplete="off" autofocus /></label>
     <//>`}`;
 }
 
-const Footer = ({ status, right }) => html`<footer>
+const Footer = ({ status }) => html`<footer>
   Member ${status.member}, placement ${status.version}, leader ${status.leader || "unknown"},
-  ${` program ${status.program_version || "unknown"}. You have the right ${right}.`}
+  ${` program ${status.program_version || "unknown"}.`}
 </footer>`;
 
 render(html`<${Console} />`, document.body);

@@ -45,7 +45,7 @@ function Ending({ id, add, remove, why, goal, leavers, ended_at }) {
   return html`<div class="notice" data-level=${goal.outcome === "done" && !leavers?.needed ? "good" : "warning"}>
     <div>
       <${Leavers} ...${leavers} />
-      <p>The change ${id}${asked && `, to ${asked},`} ${verdict}.</p>
+      <p>Change ${id}${asked && `, to ${asked},`} ${verdict}.</p>
       <small><${Time} at=${new Date(ended_at).toISOString()} />${reason && ` · ${reason}`}</small>
     </div>
   </div>`;

@@ -11,6 +11,13 @@ export const truncate = (text, n = 200) => text.length > n ? text.slice(0, n) + 
 // few shortens a list of texts to n, and says how many it has left out.
 export const few = (texts, n = 3) => texts.length > n + 1 ? [...texts.slice(0, n), `and ${texts.length - n} more`] : texts;
 
+/**
+ * withButtons adapts a member's advice for a viewer who may change the members, and so has buttons for some commands.
+ * @type {(advice?: string) => string | undefined}
+ */
+export const withButtons = advice =>
+  advice?.replace("cluster change resume", "press Resume").replace(/cluster change (apply|plan)[^;]*/, "$& (or press Change)");
+
 export function duration(ns) {
   const units = [["d", 864e11], ["h", 36e11], ["min", 6e10], ["s", 1e9], ["ms", 1e6]];
   const [unit, size] = units.find(([, size]) => ns >= size) ?? ["µs", 1e3];

@@ -15,21 +15,25 @@ function currentEntry() {
   return { id: history.state, hash: location.hash };
 }
 
-/** useHash returns the fragment of the URL. It scrolls a new page to its top, and an earlier one to where it was. */
+/**
+ * useHash returns the fragment of the URL. It scrolls a new page to its top, and an earlier one to where it was.
+ * A new query on the same page does not scroll.
+ */
 export function useHash() {
   const [entry, setEntry] = useState(currentEntry);
   useLayoutEffect(() => {
     const leave = () => {
       positions.set(entry.id, scrollY);
-      setEntry(currentEntry());
+      setEntry({ ...currentEntry(), isSamePage: location.hash.split("?")[0] === entry.hash.split("?")[0] });
     };
-    const top = positions.get(entry.id) ?? 0;
-    const growth = new ResizeObserver(() => {
+    const top = positions.get(entry.id) ?? (entry.isSamePage ? undefined : 0);
+    const restore = () => {
       scrollTo(0, top);
       if (!document.querySelector("[aria-busy]")) growth.disconnect();
-    });
-    scrollTo(0, top);
-    if (top) growth.observe(document.body);
+    };
+    const growth = new MutationObserver(restore);
+    if (top) growth.observe(document.body, { childList: true, subtree: true });
+    if (top !== undefined) restore();
     addEventListener("hashchange", leave);
     return () => { growth.disconnect(); removeEventListener("hashchange", leave); };
   }, [entry]);

@@ -2,9 +2,10 @@
 
 import { defineAction, Verdict } from "./actions.js";
 import { Answer, MessageForm } from "./actors.js";
-import { encodeKey, get, getExact, keyPath, post, showKey, useAllowed, useLoad } from "./api.js";
+import { encodeKey, get, getExact, keyPath, post, showKey, unquote, useAllowed, useLoad } from "./api.js";
 import {
-  Dialog, Filters, html, KeyLink, Loaded, NextPage, Problem, Reload, Section, Table, Time, Title, useState, Value,
+  cursorOf, Dialog, Filters, html, KeyLink, Loaded, Problem, QueryPager, Reload, SearchField, SearchHint, Section, Table, Time, Title,
+  useState, Value,
 } from "./components.js";
 import { elapsed, truncate } from "./format.js";
 
@@ -27,6 +28,8 @@ const Choice = ({ name, values, query }) => html`<select name=${name} aria-label
 async function getRuns(queryText) {
   const query = new URLSearchParams(queryText);
   query.set("limit", pageSize);
+  query.set("after", cursorOf(query));
+  query.set("prefix", unquote(query.get("prefix") ?? ""));
   for (let requests = 1; ; requests++) {
     const page = await get("workflows?" + query);
     if (page.runs.length || !page.next || requests === maxEmptyPages) return page;
@@ -56,16 +59,17 @@ export function RunsPage({ overview, query }) {
         <select name="by_id" aria-label="order" value=${isByID ? "true" : ""} disabled=${Boolean(prefix)}>
           <option value="">Newest first</option><option value="true">By ID</option>
         </select>
-        <input key=${prefix} name="prefix" type="search" defaultValue=${prefix} placeholder="ID begins with" />
+        <${SearchField} name="prefix" label="ID begins with" text=${prefix} />
       <//>
       <div class="title">
         <h2>Runs</h2>
         <${Reload} />
       </div>
+      <${QueryPager} page=${page} query=${query} />
       <${Loaded} of=${page}>${({ runs, next }) => html`
         <${Table} columns=${["ID", "Workflow", "Status", "Started", "Took", "Why"]} rows=${runs.map(row)}
           empty=${next ? "No run was found so far." : "No run was found."} />
-        <${NextPage} query=${query} after=${next}>More runs<//>`}
+        ${page.data?.runs.length === 0 && html`<${SearchHint} text=${prefix} />`}`}
       <//>
     </section>`;
 }
@@ -95,24 +99,24 @@ export function RunPage({ overview, type, encodedKey }) {
       <${Signals} run=${run} target=${target} />
       <${Section} id="steps" title="Steps and children">
         <ol class="timeline">${run.steps.map(step => html`<${Step} overview=${overview} run=${run} step=${step} />`)}</ol>
-        ${!run.steps.length && html`<p class="none">The run has taken no step.</p>`}
+        ${!run.steps.length && html`<p class="none">The run has no steps yet.</p>`}
       <//>`}
     <//>`;
 }
 
 function Summary({ run }) {
-  const value = v => v === undefined ? "not shown: it has more than 4 KiB, or is no JSON" : html`<${Value} value=${v} />`;
+  const value = v => v === undefined ? "not shown: it is larger than 4 KiB, or is not JSON" : html`<${Value} value=${v} />`;
   const facts = [
     ["Status", html`<${Status} of=${run.status} />`],
     ["Error", run.error && html`<span class="wrong">${run.error}</span>`],
-    ["Waits", run.waits_for?.join("\n")],
-    ["Pivot", !run.ended && run.pivot && `The step ${run.pivot} has begun, so the run cannot be canceled.`],
+    ["Waiting", run.waits_for?.join("\n")],
+    ["Pivot", !run.ended && run.pivot && `Step ${run.pivot} has started, so the run cannot be canceled.`],
     ["Started", run.started && html`<${Time} at=${run.started} />`],
     [run.ended ? "Took" : "Age", run.started && elapsed(run.started, run.ended ?? run.now)],
     ["Deadline", !run.ended && run.deadline && html`<${Time} at=${run.deadline} />`],
     ["Input", run.started && value(run.input)],
     ["Output", run.status === "succeeded" && value(run.output)],
-    ...(run.signals ?? []).map(s => ["Signal", html`${s.name} is not taken: ${value(s.value)}`]),
+    ...(run.signals ?? []).map(s => ["Signal", html`${s.name} is pending: ${value(s.value)}`]),
   ];
   return html`<dl>${facts.map(([name, content]) => content && html`<dt>${name}</dt><dd>${content}</dd>`)}</dl>`;
 }
@@ -131,8 +135,8 @@ const resume = defineAction("resume", ({ answer: run }) => run.ended
 // The run may have moved on since the page has offered to cancel it.
 const cancel = defineAction("cancel", ({ answer: run }) => {
   if (run.ended && run.status !== "canceled") return html`<${Verdict} level="warning">Too late: the run's status is ${run.status}<//>`;
-  if (run.pivot) return html`<${Verdict} level="warning">Too late: the step ${run.pivot} has begun, and cannot be undone<//>`;
-  return html`<${Verdict}>${run.ended ? "The run is canceled" : "The run is told to stop"}<//>
+  if (run.pivot) return html`<${Verdict} level="warning">Too late: step ${run.pivot} has started and cannot be undone<//>`;
+  return html`<${Verdict}>${run.ended ? "The run is canceled" : "The run was asked to stop"}<//>
     ${!run.ended && html`<p>Its page shows how it ends. It may still succeed, if its last step does.</p>`}`;
 });
 
@@ -147,7 +151,7 @@ function Controls({ run, target: { name, pathOf, method } }) {
       ${mayResume && html`<button id="resume" onClick=${() => resume({ title: "Resume " + name, path: pathOf("resume") })}>Resume</button>`}
       ${mayCancel && html`<button id="cancel" class="quiet" onClick=${() => setAsking(true)}>Cancel the run</button>`}
     </p>
-    ${mayCancel && isAsking && html`<${Dialog} id="sure" title="Cancel the run?" action="Cancel the run" isDangerous
+    ${mayCancel && isAsking && html`<${Dialog} id="sure" title="Cancel the run ${name}?" action="Yes, cancel it" isDangerous
       onSubmit=${() => cancel({ title: "Cancel " + name, path: pathOf("cancel") })} onClose=${() => setAsking(false)}>
       <p>Its children are canceled, and its steps are compensated.</p>
     <//>`}`;
@@ -166,12 +170,12 @@ const signal = defineAction("signal", ({ action, answer: receipt }) => {
   const { data, error } = useLoad(path => post(path, JSON.stringify(receipt)), action.answerPath, delivery => delivery === null && 100);
   if (!data) {
     const isPending = !error || error.isTransient;
-    return html`<${Verdict} level=${isPending ? "busy" : "warning"}>The run has stored the signal<//>
-      ${isPending && html`<p>Waiting until it takes or answers it. You need not wait.</p>`}<${Problem} error=${error} />`;
+    return html`<${Verdict} level=${isPending ? "busy" : "warning"}>The signal is stored<//>
+      ${isPending && html`<p>Waiting for the run to receive or answer it. You can close this.</p>`}<${Problem} error=${error} />`;
   }
   const isUpdate = JSON.stringify(data.answer) !== "{}"; // the answer of a plain signal is actor.None
-  return isUpdate ? html`<${Verdict}>The run has answered<//><${Answer} value=${data.answer} />`
-    : html`<${Verdict}>The run has taken the signal<//>`;
+  return isUpdate ? html`<${Verdict}>The run answered<//><${Answer} value=${data.answer} />`
+    : html`<${Verdict}>The run received the signal<//>`;
 });
 
 /** @param {{run: object, target: Target}} props */
