@@ -281,8 +281,9 @@ func TestConsoleRepeatsSafely(t *testing.T) {
 	b.receipt("Answer 7")
 
 	p.isDown.Store(true)
-	b.shows("health", "Member dev does not answer")
-	b.await(`document.title == "Member dev does not answer"`)
+	outage := "Member " + n.ID() + " does not answer"
+	b.shows("health", outage)
+	b.await(fmt.Sprintf("document.title == %q", outage))
 	b.choose("#state .title button")
 	b.shows("state", "may be out of date")
 	p.isDown.Store(false)
