@@ -22,7 +22,7 @@ import (
 // rpc.ErrUnavailable while the index is built or rebuilt, and if a majority of the replicas of some keys does
 // not answer.
 type SecondaryIndex[S any, V MapKey] struct {
-	t *Type[S]
+	d *host.Type
 	x *host.Index
 }
 
@@ -73,19 +73,20 @@ func Unique[S any, V MapKey](t *Type[S], name string, values func(state *S) []V)
 // permission. It fails with rpc.ErrNotFound if no key has the value, with rpc.ErrUnavailable if several
 // have it, and otherwise as Find does. Of the options, only KeysOnly has an effect.
 func (x *UniqueIndex[S, V]) Get(ctx context.Context, a Asker, value V, opts ...FindOption) (Entry[S], error) {
-	h, err := x.t.d.Get(ctx, a, x.x, nameOf(value))
+	h, err := x.d.Get(ctx, a, x.x, nameOf(value))
 	if err != nil {
 		return Entry[S]{}, err
 	}
-	return x.entry(a, h, opts)
+	state, err := readHit(a, x.d, h, opts)
+	return newEntry[S](h.Item, state), err
 }
 
-// entry returns the Entry of a hit, with its state unless opts has KeysOnly.
-func (x *SecondaryIndex[S, V]) entry(a Asker, h host.Hit, opts []FindOption) (Entry[S], error) {
+// readHit returns the state of a hit, or nil if opts has KeysOnly.
+func readHit(a Asker, d *host.Type, h host.Hit, opts []FindOption) (any, error) {
 	if slices.Contains(opts, KeysOnly()) {
-		return Entry[S]{Key: h.Key, Stamp: h.Stamp}, nil
+		return nil, nil
 	}
-	return x.t.entry(a, h.Item)
+	return readItem(a, d, h.Item)
 }
 
 func defineIndex[S any, V MapKey](t *Type[S], x *host.Index, values func(*S) []V) *SecondaryIndex[S, V] {
@@ -107,7 +108,7 @@ func defineIndex[S any, V MapKey](t *Type[S], x *host.Index, values func(*S) []V
 		return nameOf(v), nil
 	}
 	t.d.DefineIndex(x, values != nil)
-	return &SecondaryIndex[S, V]{t, x}
+	return &SecondaryIndex[S, V]{t.d, x}
 }
 
 // indexedValue decodes a value under which the index x has a key.
@@ -173,33 +174,41 @@ func (x *SecondaryIndex[S, V]) Find(ctx context.Context, a Asker, value V, opts 
 // be missed.
 func (x *SecondaryIndex[S, V]) Range(ctx context.Context, a Asker, from, to V, opts ...FindOption) iter.Seq2[Hit[S, V], error] {
 	q := host.FindQuery{Index: x.x, From: nameOf(from), To: nameOf(to)}
-	hasTwoCursors := false
+	return func(yield func(Hit[S, V], error) bool) {
+		err := find(ctx, a, x.d, q, opts, func(h host.Hit, state any, err error) bool {
+			value, valueErr := indexedValue[V](x.x, h.Value)
+			return yield(Hit[S, V]{Entry: newEntry[S](h.Item, state), Value: value, Cursor: h.Cursor}, cmp.Or(err, valueErr))
+		})
+		if err != nil {
+			yield(Hit[S, V]{}, err)
+		}
+	}
+}
+
+// find runs a query of an index. yield gets each hit with the results of readHit. find returns the error that
+// ends the query early.
+func find(ctx context.Context, a Asker, d *host.Type, q host.FindQuery, opts []FindOption,
+	yield func(host.Hit, any, error) bool) error {
 	for _, o := range opts {
-		hasTwoCursors = hasTwoCursors || o.cursor != "" && q.Cursor != ""
+		if o.cursor != "" && q.Cursor != "" {
+			return fmt.Errorf("%w: StartAfter is given twice; give it once", rpc.ErrRejected)
+		}
 		q.Cursor = cmp.Or(o.cursor, q.Cursor)
 		q.IsBackward = q.IsBackward || o.isBackward
 	}
-	return func(yield func(Hit[S, V], error) bool) {
-		if hasTwoCursors {
-			yield(Hit[S, V]{}, fmt.Errorf("%w: StartAfter is given twice; give it once", rpc.ErrRejected))
-			return
+	for h, err := range d.Find(ctx, a, q) {
+		if err != nil {
+			return err
 		}
-		for h, err := range x.t.d.Find(ctx, a, q) {
-			if err != nil {
-				yield(Hit[S, V]{}, err)
-				return
-			}
-			entry, err := x.entry(a, h, opts)
-			value, valueErr := indexedValue[V](x.x, h.Value)
-			if !yield(Hit[S, V]{Entry: entry, Value: value, Cursor: h.Cursor}, cmp.Or(err, valueErr)) {
-				return
-			}
+		if state, err := readHit(a, d, h, opts); !yield(h, state, err) {
+			break
 		}
 	}
+	return nil
 }
 
 // Count returns the number of keys that are indexed under the given value. It takes about as long
 // as Find.
 func (x *SecondaryIndex[S, V]) Count(ctx context.Context, a Asker, value V) (int, error) {
-	return x.t.d.Count(ctx, a, host.FindQuery{Index: x.x, From: nameOf(value), To: nameOf(value)})
+	return x.d.Count(ctx, a, host.FindQuery{Index: x.x, From: nameOf(value), To: nameOf(value)})
 }

@@ -60,43 +60,48 @@ func (m *Map[K, V]) Delete(k K) bool {
 func (m *Map[K, V]) Len() int { return host.Read(&m.container).Names().Len() }
 
 // All iterates over the entries in key order. Each value is decoded when the iteration reaches it.
-func (m *Map[K, V]) All() iter.Seq2[K, V] { return m.from("") }
+func (m *Map[K, V]) All() iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) { yieldEntries(m, "", (*host.Names).From, (*host.Names).After, yield) }
+}
 
 // From iterates over the entries in key order, starting at the first key that is not less than k.
-func (m *Map[K, V]) From(k K) iter.Seq2[K, V] { return m.from(nameOf(k)) }
+func (m *Map[K, V]) From(k K) iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) {
+		yieldEntries(m, nameOf(k), (*host.Names).From, (*host.Names).After, yield)
+	}
+}
 
 // Backward iterates over the entries in descending key order.
 func (m *Map[K, V]) Backward() iter.Seq2[K, V] {
-	return m.entries((*host.Names).Last, (*host.Names).Before)
+	return func(yield func(K, V) bool) { yieldEntries(m, "", lastName, (*host.Names).Before, yield) }
 }
 
 // Before iterates over the entries in descending key order, starting at the last key that is less than k.
 func (m *Map[K, V]) Before(k K) iter.Seq2[K, V] {
-	return m.entries(func(all *host.Names) (string, bool) { return all.Before(nameOf(k)) }, (*host.Names).Before)
-}
-
-func (m *Map[K, V]) from(first string) iter.Seq2[K, V] {
-	return m.entries(func(all *host.Names) (string, bool) { return all.From(first) },
-		func(all *host.Names, name string) (string, bool) { return all.After(name) })
-}
-
-// entries iterates over the map in the order that two functions define: one returns the first page
-// name, the other the name after a given one. It looks up the next name each time, because entries may be
-// added or removed during the iteration.
-func (m *Map[K, V]) entries(first func(*host.Names) (string, bool), next func(*host.Names, string) (string, bool)) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
-		p := host.Read(&m.container)
-		for name, ok := first(p.Names()); ok; name, ok = next(p.Names(), name) {
-			if b, there := p.Get(name); there {
-				k, err := keyOf[K](name)
-				if err != nil {
-					host.Fail("key in map %s: %v; if its type has changed, convert it with Options.Migrate", p.Field(), err)
-				}
-				var v V
-				p.Decode(b, &v)
-				if !yield(k, v) {
-					return
-				}
+		yieldEntries(m, nameOf(k), (*host.Names).Before, (*host.Names).Before, yield)
+	}
+}
+
+// A step returns the name of the page that an iteration visits next, given a position.
+type step func(all *host.Names, position string) (name string, ok bool)
+
+func lastName(all *host.Names, _ string) (string, bool) { return all.Last() }
+
+// yieldEntries yields the entries of a Map. It looks up the next name each time, because entries may be
+// added or removed during the iteration.
+func yieldEntries[K MapKey, V any](m *Map[K, V], start string, first, next step, yield func(K, V) bool) {
+	p := host.Read(&m.container)
+	for name, ok := first(p.Names(), start); ok; name, ok = next(p.Names(), name) {
+		if b, there := p.Get(name); there {
+			k, err := keyOf[K](name)
+			if err != nil {
+				host.Fail("key in map %s: %v; if its type has changed, convert it with Options.Migrate", p.Field(), err)
+			}
+			var v V
+			p.Decode(b, &v)
+			if !yield(k, v) {
+				return
 			}
 		}
 	}

@@ -62,7 +62,7 @@ const Private MethodOption = 1
 // while another member may have that field, and otherwise with rpc.ErrRejected.
 func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error),
 	opts ...MethodOption) *Method[Req, Resp] {
-	return define(t, name, false, f, opts...)
+	return define(t.d, name, false, f, opts)
 }
 
 // Query defines a read-only method of t. Its handler f must not change anything, and it is
@@ -76,7 +76,7 @@ func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Contex
 // A query may run more than once for one call, and so may each Tell in it.
 func Query[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error),
 	opts ...MethodOption) *Method[Req, Resp] {
-	return define(t, name, true, f, opts...)
+	return define(t.d, name, true, f, opts)
 }
 
 // Getter defines the query "get" of t, which answers with the whole state, or fails with
@@ -102,34 +102,38 @@ type exchange[Req, Resp any] struct {
 	resp Resp
 }
 
-func define[S, Req, Resp any](t *Type[S], name string, readOnly bool, f func(context.Context, *S, Req) (Resp, error),
-	opts ...MethodOption) *Method[Req, Resp] {
-	out := new(Method[Req, Resp])
-	m := describe[Req, Resp](t.d, name, readOnly, opts)
-	m.Typed, m.Handle = out, func(ctx context.Context, state any, body []byte) (_ []byte, err error) {
+// define implements Handle and Query. P is the pointer to the state.
+func define[P, Req, Resp any](d *host.Type, name string, readOnly bool, f func(context.Context, P, Req) (Resp, error),
+	opts []MethodOption) *Method[Req, Resp] {
+	m := &host.Method{Name: name, ReadOnly: readOnly, Message: reflect.TypeFor[Req](), Answer: reflect.TypeFor[Resp]()}
+	m.IsPrivate = isPrivate(d, name, opts)
+	m.Handle = func(ctx context.Context, state any, body []byte) (_ []byte, err error) {
 		x := &exchange[Req, Resp]{}
 		if err = m.Decode(ctx, body, &x.req); err != nil {
 			return nil, err
 		}
-		x.resp, err = f(ctx, state.(*S), x.req)
+		x.resp, err = f(ctx, state.(P), x.req)
 		if err != nil {
 			return nil, err
 		}
 		return m.EncodeAnswer(ctx, &x.resp)
 	}
-	out.m, out.methodRef = t.d.Define(m, f != nil), m.Ref()
-	return out
+	typed := &Method[Req, Resp]{m.Ref(), m}
+	m.Typed = typed
+	d.Define(m, f != nil)
+	return typed
 }
 
-func describe[Req, Resp any](d *host.Type, name string, readOnly bool, opts []MethodOption) *host.Method {
-	m := &host.Method{Name: name, ReadOnly: readOnly, Message: reflect.TypeFor[Req](), Answer: reflect.TypeFor[Resp]()}
+// isPrivate checks the options of a method, and reports whether it is Private.
+//
+//go:noinline
+func isPrivate(d *host.Type, method string, opts []MethodOption) bool {
 	for _, o := range opts {
 		if o != Private {
-			d.Fail("method %q has the unknown option %d; use actor.Private", name, o)
+			d.Fail("method %q has the unknown option %d; use actor.Private", method, o)
 		}
-		m.IsPrivate = true
 	}
-	return m
+	return len(opts) > 0
 }
 
 // MethodOf looks up a method of the running actor's type by name. A handler uses it to schedule itself,
@@ -162,22 +166,30 @@ func (m *Method[Req, Resp]) Name() string { return m.m.Name }
 // the answer of a write cannot be decoded, the error matches rpc.ErrUnknownOutcome.
 func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Req, opts ...rpc.Option) (Resp, error) {
 	x := &exchange[Req, Resp]{req: req}
-	body, err := m.m.Encode(&x.req)
-	if err != nil {
-		return x.resp, err
-	}
-	c := m.m.Call(key, body)
-	c.Apply(opts)
-	err = m.m.Ask(ctx, calls.Of(a), c, &x.resp)
+	err := ask(ctx, a, m.m, key, &x.req, &x.resp, opts)
 	return x.resp, err
+}
+
+func ask(ctx context.Context, a Asker, m *host.Method, key string, req, resp any, opts []rpc.Option) error {
+	body, err := m.Encode(req)
+	if err != nil {
+		return err
+	}
+	c := m.Call(key, body)
+	c.Apply(opts)
+	return m.Ask(ctx, calls.Of(a), c, resp)
 }
 
 // Tell sends the message and does not wait for it to run. An error means that it was not sent. The
 // message is delivered at most once.
 func (m *Method[Req, Resp]) Tell(ctx context.Context, a Asker, key string, req Req) error {
-	body, err := m.m.Encode(&req)
+	return tell(ctx, a, m.m, key, &req)
+}
+
+func tell(ctx context.Context, a Asker, m *host.Method, key string, req any) error {
+	body, err := m.Encode(req)
 	if err == nil {
-		c := m.m.Call(key, body)
+		c := m.Call(key, body)
 		c.OneWay = true
 		_, err = calls.Of(a).Do(ctx, c)
 	}
@@ -187,7 +199,11 @@ func (m *Method[Req, Resp]) Tell(ctx context.Context, a Asker, key string, req R
 // Request builds the encoded call of this method for a key, without sending it. Send the result
 // with Asker.Invoke or Asker.Tell.
 func (m *Method[Req, Resp]) Request(key string, req Req) (rpc.Request, error) {
-	body, err := m.m.Encode(&req)
-	c := m.m.Call(key, body)
+	return newRequest(m.m, key, &req)
+}
+
+func newRequest(m *host.Method, key string, req any) (rpc.Request, error) {
+	body, err := m.Encode(req)
+	c := m.Call(key, body)
 	return rpc.Request{Type: c.Key.Type, Key: key, Method: c.Method, Body: body, ReadOnly: c.ReadOnly, ReadLocal: c.ReadLocal}, err
 }

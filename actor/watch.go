@@ -6,6 +6,7 @@ import (
 	"iter"
 
 	"chainmail/internal/actors/calls"
+	"chainmail/internal/actors/host"
 	"chainmail/internal/raw"
 	"chainmail/rpc"
 )
@@ -19,7 +20,14 @@ import (
 // the pages that have changed. Each of them decodes the whole state. While the key is unavailable, Watch
 // waits. It ends with an error when ctx ends.
 func (t *Type[S]) Watch(ctx context.Context, a Asker, key string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[*S], error] {
-	return calls.Decode(calls.Watch(ctx, calls.Of(a), t.d.Name, key), t.reader(a), opts)
+	return watch[*S](ctx, a, t.d, key, opts)
+}
+
+// watch implements Type.Watch. For P and for noinline, see docs/internals/code.md#generic-code.
+//
+//go:noinline
+func watch[P any](ctx context.Context, a Asker, d *host.Type, key string, opts []rpc.WatchOption) iter.Seq2[rpc.Event[P], error] {
+	return calls.Decode(calls.Watch(ctx, calls.Of(a), d.Name, key), stateReader[P](a, d), opts)
 }
 
 // WatchAll follows the current state of all keys that begin with prefix, like an informer of Kubernetes. The
@@ -34,31 +42,48 @@ func (t *Type[S]) Watch(ctx context.Context, a Asker, key string, opts ...rpc.Wa
 // unavailable, it waits. It ends with an error when ctx ends. For a state that cannot be decoded, it yields the key
 // with an error, and continues.
 func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[*S], error] {
-	return calls.Decode(calls.WatchAll(ctx, calls.Of(a), t.d.Name, prefix, nil), t.reader(a), opts)
+	return watchAll[*S](ctx, a, t.d, prefix, opts)
 }
 
-// reader returns the function that decodes the states that are read through a.
-func (t *Type[S]) reader(a Asker) func(pages map[string][]byte) (*S, error) {
-	return func(pages map[string][]byte) (*S, error) {
-		pages = t.d.AsOwnVersion(calls.Of(a).Placement(), pages)
-		s, err := t.d.Read(pages)
-		if err != nil && t.d.IsNewer(pages) {
-			return nil, &rpc.Error{Class: rpc.ErrUnavailable, Type: t.d.Name, Key: "*", Method: "read", Text: err.Error()}
-		}
-		state, _ := s.(*S)
+//go:noinline
+func watchAll[P any](ctx context.Context, a Asker, d *host.Type, prefix string, opts []rpc.WatchOption) iter.Seq2[rpc.Event[P], error] {
+	return calls.Decode(calls.WatchAll(ctx, calls.Of(a), d.Name, prefix, nil), stateReader[P](a, d), opts)
+}
+
+// stateReader returns readState for a P, the pointer to the state.
+func stateReader[P any](a Asker, d *host.Type) func(pages map[string][]byte) (P, error) {
+	return func(pages map[string][]byte) (P, error) {
+		s, err := readState(a, d, pages)
+		state, _ := s.(P)
 		return state, err
 	}
 }
 
-// entry decodes one key of a listing or of an index query. The Entry has the key even if that fails.
-func (t *Type[S]) entry(a Asker, x raw.Item) (Entry[S], error) {
-	state, err := t.reader(a)(x.Pages)
+// readState decodes a state that was read through a.
+func readState(a Asker, d *host.Type, pages map[string][]byte) (any, error) {
+	pages = d.AsOwnVersion(calls.Of(a).Placement(), pages)
+	state, err := d.Read(pages)
+	if err != nil && d.IsNewer(pages) {
+		return nil, &rpc.Error{Class: rpc.ErrUnavailable, Type: d.Name, Key: "*", Method: "read", Text: err.Error()}
+	}
+	return state, err
+}
+
+// newEntry returns the Entry of an item. state is a *S, or nil.
+func newEntry[S any](x raw.Item, state any) Entry[S] {
+	typed, _ := state.(*S)
+	return Entry[S]{Key: x.Key, Stamp: x.Stamp, State: typed}
+}
+
+// readItem decodes the state of one key of a listing or of an index query.
+func readItem(a Asker, d *host.Type, x raw.Item) (any, error) {
+	state, err := readState(a, d, x.Pages)
 	if newer, ok := errors.AsType[*rpc.Error](err); ok && newer.Class == rpc.ErrUnavailable {
 		newer.Key = x.Key
 	} else if err != nil {
-		err = &rpc.Error{Class: rpc.ErrFailed, Type: t.d.Name, Key: x.Key, Method: "read", Text: err.Error()}
+		err = &rpc.Error{Class: rpc.ErrFailed, Type: d.Name, Key: x.Key, Method: "read", Text: err.Error()}
 	}
-	return Entry[S]{Key: x.Key, Stamp: x.Stamp, State: state}, err
+	return state, err
 }
 
 // Entry is a key with its state, as Type.List yields it. Its JSON has the names of the HTTP API.
@@ -79,14 +104,18 @@ type Entry[S any] struct {
 // of the replicas of some keys does not answer. For permissions and interceptors, a listing is a watch.
 func (t *Type[S]) List(ctx context.Context, a Asker, prefix string) iter.Seq2[Entry[S], error] {
 	return func(yield func(Entry[S], error) bool) {
-		for x, err := range calls.List(ctx, calls.Of(a), calls.ListQuery{Type: t.d.Name, Prefix: prefix}) {
-			if err != nil {
-				yield(Entry[S]{}, err)
-				return
-			}
-			if !yield(t.entry(a, x)) {
-				return
-			}
+		list(ctx, a, t.d, prefix, func(x raw.Item, state any, err error) bool { return yield(newEntry[S](x, state), err) })
+	}
+}
+
+func list(ctx context.Context, a Asker, d *host.Type, prefix string, yield func(x raw.Item, state any, err error) bool) {
+	for x, err := range calls.List(ctx, calls.Of(a), calls.ListQuery{Type: d.Name, Prefix: prefix}) {
+		if err != nil {
+			yield(raw.Item{}, nil, err)
+			return
+		}
+		if state, err := readItem(a, d, x); !yield(x, state, err) {
+			return
 		}
 	}
 }

@@ -99,7 +99,7 @@ func (m *members) now() protocol.Time { return protocol.Time(time.Since(m.began)
 func (m *members) identity() transport.Identity {
 	id := transport.Identity{ClusterID: m.want, Member: m.name, Incarnation: m.startID, Start: m.startID, Clock: uint64(m.now())}
 	if v := m.view.Load(); v != nil {
-		id.ClusterID = v.ClusterID
+		id.ClusterID = v.placement.ClusterID
 	}
 	return id
 }
@@ -115,7 +115,7 @@ func (m *members) close() error {
 }
 
 // Placement returns the newest placement that the client knows.
-func (m *members) Placement() *membership.Placement { return m.view.Load().Placement }
+func (m *members) Placement() *membership.Placement { return m.view.Load().placement }
 
 // find asks the seeds for the placement, and then starts the goroutines that keep it up to date.
 // It retries until a seed answers, all seeds refuse this client, or ctx ends.
@@ -265,7 +265,7 @@ func (m *members) adopt(b []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	old := m.view.Load()
-	if old != nil && (p.ClusterID != old.ClusterID || p.Revision <= old.Revision) {
+	if old != nil && (p.ClusterID != old.placement.ClusterID || p.Revision <= old.placement.Revision) {
 		return nil
 	}
 	v, err := newView(p, seen, old)
@@ -287,7 +287,7 @@ func (m *members) adopt(b []byte) error {
 // updates still arrive while one of them waits for a hung member.
 func (m *members) follow(at int) {
 	for try := 0; m.ctx.Err() == nil; at++ {
-		x := pollTarget(at, m.view.Load().Members, m.seeds)
+		x := pollTarget(at, m.Placement().Members, m.seeds)
 		if x.Down || m.avoids(x.ID) {
 			continue
 		}
@@ -317,7 +317,7 @@ func (m *members) catchUp() {
 		select {
 		case h := <-m.newer:
 			v := m.view.Load()
-			if x, ok := v.Member(h.member); ok && h.version > v.Version {
+			if x, ok := v.placement.Member(h.member); ok && h.version > v.placement.Version {
 				m.fetch(m.ctx, x.ID, x.Address) // if this fails, follow finds another member
 			}
 		case <-m.ctx.Done():
@@ -375,13 +375,13 @@ func (m *members) route(ctx context.Context, c *call) error {
 // It reports whether c.result is final.
 func (m *members) try(ctx context.Context, v *view, c *call) bool {
 	owner := v.target(c.Request)
-	*c.result = protocol.Result{Code: protocol.CodeUnavailable, Version: v.Version, Text: "no member could be reached"}
+	*c.result = protocol.Result{Code: protocol.CodeUnavailable, Version: v.placement.Version, Text: "no member could be reached"}
 	if x := v.members[owner]; x != nil && x.Address != "" && !m.avoids(owner) && m.send(ctx, x, c) {
 		return true
 	}
 	// Start at a different member for each call, to spread the load of a failed owner.
-	for i, n := 0, len(v.Members); i < n && !c.expired(ctx); i++ {
-		x := &v.Members[(int(c.id)+i)%n]
+	for i, n := 0, len(v.placement.Members); i < n && !c.expired(ctx); i++ {
+		x := &v.placement.Members[(int(c.id)+i)%n]
 		if x.ID != owner && !x.Down && !m.avoids(x.ID) && m.send(ctx, x, c) {
 			return true
 		}
@@ -399,7 +399,7 @@ func (m *members) explainConflicts(v *view, r *protocol.Result) bool {
 	}
 	r.Text = fmt.Sprintf("no member could be reached, and %v; if the cluster was formed again, Dial a new client", others[0])
 	addrs := slices.Clone(m.seeds)
-	for _, x := range v.Members {
+	for _, x := range v.placement.Members {
 		addrs = append(addrs, x.Address)
 	}
 	for _, addr := range addrs {
@@ -437,7 +437,7 @@ func (m *members) avoid(id string) {
 // then clears the mark, so that the member gets messages again.
 func (m *members) probe(id string) {
 	for try := 0; m.ctx.Err() == nil; try++ {
-		x, listed := m.view.Load().Member(id)
+		x, listed := m.Placement().Member(id)
 		if !listed || m.fetchAfter(m.ctx, calls.Seen{}, id, x.Address) == nil {
 			break
 		}
@@ -491,7 +491,7 @@ func (m *members) encode(dst []byte, c *call) []byte {
 // another member should be tried. The argument late means that the call was canceled or timed out.
 // The member may be healthy then, so it is not marked as unresponsive.
 func (m *members) failed(to *membership.Member, err error, late bool) (r protocol.Result, accepted bool) {
-	r.Version = m.view.Load().Version
+	r.Version = m.Placement().Version
 	var remote *transport.RemoteError
 	switch {
 	case errors.Is(err, transport.ErrUnreachable), errors.Is(err, transport.ErrWrongMember), errors.Is(err, transport.ErrClosed),
@@ -533,7 +533,7 @@ func (m *members) answer(from string, b []byte, r *protocol.Result) error {
 	if err != nil {
 		return err
 	}
-	if a.Result.Version > m.view.Load().Version {
+	if a.Result.Version > m.Placement().Version {
 		select {
 		case m.newer <- hint{from, a.Result.Version}:
 		default:

@@ -12,17 +12,18 @@ import (
 // view is what a client needs to find the owner of a key: an immutable placement, and the rings
 // computed from it.
 type view struct {
-	*membership.Placement
-	seen    calls.Seen
-	keys    ring.Layout // the current mapping from keys to replicas
-	members map[string]*membership.Member
-	uniform bool // the first replica of each key is its owner
+	// It is not embedded: for atomic.Pointer[view], each package that imports this one would compile all its methods.
+	placement *membership.Placement
+	seen      calls.Seen
+	keys      ring.Layout // the current mapping from keys to replicas
+	members   map[string]*membership.Member
+	uniform   bool // the first replica of each key is its owner
 }
 
 // newView builds the view for p. It reuses the rings of the previous view, old, if they are
 // unchanged. old may be nil.
 func newView(p *membership.Placement, seen calls.Seen, old *view) (*view, error) {
-	v := &view{Placement: p, seen: seen, members: map[string]*membership.Member{}}
+	v := &view{placement: p, seen: seen, members: map[string]*membership.Member{}}
 	for i := range p.Members {
 		v.members[p.Members[i].ID] = &p.Members[i]
 	}
@@ -32,7 +33,7 @@ func newView(p *membership.Placement, seen calls.Seen, old *view) (*view, error)
 	}
 	v.uniform = len(p.Kept) == 0 && !slices.ContainsFunc(p.Base, unlisted) && !slices.ContainsFunc(p.Members, unusual)
 	same := func(a, b membership.Kept) bool { return a.Member == b.Member && slices.Equal(a.Ring, b.Ring) }
-	if old != nil && old.Ring == p.Ring && slices.Equal(old.Base, p.Base) && slices.EqualFunc(old.Kept, p.Kept, same) {
+	if old != nil && old.placement.Ring == p.Ring && slices.Equal(old.placement.Base, p.Base) && slices.EqualFunc(old.placement.Kept, p.Kept, same) {
 		v.keys = old.keys
 		return v, nil
 	}
@@ -55,13 +56,13 @@ func (v *view) target(q *protocol.Request) string {
 
 // owner returns the member that owns a key, or "" if there is none at the moment.
 func (v *view) owner(k protocol.Key) string {
-	n := v.Count(k.Type)
+	n := v.placement.Count(k.Type)
 	if n == membership.Pinned {
 		return protocol.PinnedTo(k)
 	}
-	token := ring.KeyToken(v.Ring.Hash, k.Type, k.Name)
+	token := ring.KeyToken(v.placement.Ring.Hash, k.Type, k.Name)
 	if v.uniform {
 		return v.keys.Ring.Owner(token)
 	}
-	return v.Owner(k.Type, v.keys.Replicas(token, n))
+	return v.placement.Owner(k.Type, v.keys.Replicas(token, n))
 }

@@ -55,13 +55,21 @@ func NewCounterFeed(name string, o Options) *Topic[Change[int64]] {
 }
 
 func newFeed[T any](name, source string, o Options, read func(pages map[string][]byte) (T, error)) *Topic[Change[T]] {
-	t := newTopic(name, o, converted(decodeRecords[rawChange], func(raw rawChange) (Change[T], error) { return readChange(raw, read) }))
-	d := t.d
-	d.typ.Topic = untyped{d, boxed(decodeRecords[rawChange]), nil}
+	d := newDefinition(name, o)
+	d.typ.Topic = untyped{d, decodeRecords[rawChange], nil}
 	d.typ.Feed = &host.Feed{Source: source, Message: d.changeMessage, Partition: d.partitionKey}
 	d.defineErasure()
 	d.internal(changeMethod, func(p *partition, body []byte) error { return p.append(body, 1) })
-	return t
+	return &Topic[Change[T]]{d.typ.Ref(), d, func(data []byte) (decoded, error) {
+		var raw []Record[rawChange]
+		err := actor.CBOR.Unmarshal(data, &raw)
+		changes := make([]Record[Change[T]], len(raw))
+		for i := 0; i < len(raw) && err == nil; i++ {
+			changes[i].Key = raw[i].Key
+			changes[i].Value, err = readChange(raw[i].Value, read)
+		}
+		return &decodedOf[Change[T]]{changes}, err
+	}}
 }
 
 // readChange converts a stored event of a change feed into a typed Change. The function read

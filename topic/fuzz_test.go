@@ -23,7 +23,7 @@ func FuzzSegment(f *testing.F) {
 		if x, err := logs.RunSegment(e, nil, nil); err == nil {
 			actor.CBOR.Unmarshal(x.Body, &c)
 		}
-		r := reader[Change[int64]]{definition: feed.d, decode: feed.decode}
+		r := reader{definition: feed.d, decode: feed.decode}
 		for e, err := range r.events(0, convertBatches[logs.Batch](c.Batches), offset, noEnd) {
 			if err == nil && e.Offset < offset {
 				t.Errorf("got offset %d, want at least %d", e.Offset, offset)

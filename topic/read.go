@@ -78,7 +78,7 @@ func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
 // An offset beyond the end of its partition is rpc.ErrRejected.
 // Read holds about 1 MiB for each partition. The readers in one process share a poll if their metadata is equal.
 func (t *Topic[T]) Read(ctx context.Context, a actor.Asker, from Offsets) iter.Seq2[Event[T], error] {
-	return reader[T]{t.d, t.decode, a}.forward(ctx, from)
+	return func(yield func(Event[T], error) bool) { reader{t.d, t.decode, a}.forward(ctx, from, typedYield(yield)) }
 }
 
 // Entry is an event with its position in the whole topic.
@@ -93,25 +93,9 @@ type Entry[T any] struct {
 // or with the oldest events if that is "". To resume, pass the cursor of the last entry that was handled.
 func (t *Topic[T]) Follow(ctx context.Context, a actor.Asker, after string) iter.Seq2[Entry[T], error] {
 	return func(yield func(Entry[T], error) bool) {
-		from, err := ParseOffsets(after)
-		if err != nil {
-			yield(Entry[T]{}, t.d.rejected("read", err.Error()))
-			return
-		}
-		r := reader[T]{t.d, t.decode, a}
-		at, err := r.start(ctx, from, Info.Oldest)
-		if err != nil {
-			yield(Entry[T]{}, err)
-			return
-		}
-		for e, err := range r.forward(ctx, from) {
-			if err == nil {
-				at[e.Partition] = e.Offset + 1
-			}
-			if !yield(Entry[T]{Event: e, Cursor: at.String()}, err) {
-				return
-			}
-		}
+		reader{t.d, t.decode, a}.forwardWithCursors(ctx, after, func(e event, cursor string, err error) bool {
+			return yield(Entry[T]{Event: typedEvent[T](e), Cursor: cursor}, err)
+		})
 	}
 }
 
@@ -119,19 +103,36 @@ func (t *Topic[T]) Follow(ctx context.Context, a actor.Asker, after string) iter
 // before is nil, it begins with the latest events of all partitions. It merges the partitions by the times of
 // their events. It waits as Read does.
 func (t *Topic[T]) ReadBackward(ctx context.Context, a actor.Asker, before Offsets) iter.Seq2[Event[T], error] {
-	return reader[T]{t.d, t.decode, a}.backward(ctx, before)
+	return func(yield func(Event[T], error) bool) {
+		reader{t.d, t.decode, a}.backward(ctx, before, typedYield(yield))
+	}
+}
+
+// event is an Event whose Value points into a decoded batch. With an error, it is nil.
+type event = Event[any]
+
+func typedEvent[T any](e event) Event[T] {
+	out := Event[T]{Partition: e.Partition, Offset: e.Offset, Time: e.Time, Key: e.Key}
+	if e.Value != nil {
+		out.Value = *e.Value.(*T)
+	}
+	return out
+}
+
+func typedYield[T any](yield func(Event[T], error) bool) func(event, error) bool {
+	return func(e event, err error) bool { return yield(typedEvent[T](e), err) }
 }
 
 // reader reads the partitions of a topic.
-type reader[T any] struct {
+type reader struct {
 	*definition
-	decode decoder[T]
+	decode decoder
 	asker  actor.Asker
 }
 
 // start returns the offsets at which a read begins: a validated copy of the given ones. If they
 // are nil, the function otherwise picks them from the topic's current Info.
-func (r reader[T]) start(ctx context.Context, at Offsets, otherwise func(Info) Offsets) (Offsets, error) {
+func (r reader) start(ctx context.Context, at Offsets, otherwise func(Info) Offsets) (Offsets, error) {
 	if at != nil {
 		return maps.Clone(at), r.checkOffsets("read", at)
 	}
@@ -182,24 +183,25 @@ func (s source) Fetch(q logs.Request, send func(calls.Call) ([]byte, error)) (lo
 }
 
 // events decodes batches, and yields their events with offsets in the range [from, to).
-func (r reader[T]) events(partition int, batches []logs.Batch, from, to uint64) iter.Seq2[Event[T], error] {
-	return func(yield func(Event[T], error) bool) {
+func (r reader) events(partition int, batches []logs.Batch, from, to uint64) iter.Seq2[event, error] {
+	return func(yield func(event, error) bool) {
 		for _, b := range batches {
 			if b.End() <= from || b.Offset >= to {
 				continue
 			}
 			if isGap(&b) && b.Offset < from { // the partition has not seen this position, because the batch was cached
-				yield(Event[T]{Partition: partition, Offset: from}, r.refusal(partition, errUndone(from, b.Offset)))
+				yield(event{Partition: partition, Offset: from}, r.refusal(partition, errUndone(from, b.Offset)))
 				return
 			}
 			records, err := r.decode(b.Records)
 			if err != nil {
-				yield(Event[T]{Partition: partition, Offset: b.Offset}, fmt.Errorf("topic %s, partition %d: decode offsets %d to %d: %w",
+				yield(event{Partition: partition, Offset: b.Offset}, fmt.Errorf("topic %s, partition %d: decode offsets %d to %d: %w",
 					r.typ.Name, partition, b.Offset, b.End()-1, err))
 				return
 			}
-			for i, x := range records {
-				e := Event[T]{partition, b.Offset + uint64(i), time.Unix(0, b.Time).UTC(), x.Key, x.Value}
+			for i := range records.len() {
+				key, value := records.at(i)
+				e := event{partition, b.Offset + uint64(i), time.Unix(0, b.Time).UTC(), key, value}
 				if from <= e.Offset && e.Offset < to && !yield(e, nil) {
 					return
 				}
@@ -217,44 +219,62 @@ func (d *definition) refusal(partition int, err error) error {
 
 const noEnd = ^uint64(0)
 
-func (r reader[T]) forward(ctx context.Context, from Offsets) iter.Seq2[Event[T], error] {
-	return func(yield func(Event[T], error) bool) {
-		isFromOldest := from == nil
-		from, err := r.start(ctx, from, Info.Oldest)
-		var wg sync.WaitGroup
-		defer wg.Wait()
-		ctx, stop := context.WithCancel(ctx)
-		// This runs before wg.Wait, which would otherwise wait for goroutines that nothing ends.
-		defer stop()
-		if err != nil {
-			yield(Event[T]{}, err)
-			return
-		}
-		// The channel has no buffer, so a slow consumer holds at most one waiting read per partition.
-		fetched := make(chan iter.Seq2[Event[T], error])
-		for n, offset := range from {
-			wg.Go(func() { r.follow(ctx, n, offset, isFromOldest, fetched) })
-		}
-		for {
-			select {
-			case events := <-fetched:
-				for e, err := range events {
-					if !yield(e, err) || err != nil {
-						return
-					}
+func (r reader) forward(ctx context.Context, from Offsets, yield func(event, error) bool) {
+	isFromOldest := from == nil
+	from, err := r.start(ctx, from, Info.Oldest)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	// This runs before wg.Wait, which would otherwise wait for goroutines that nothing ends.
+	defer stop()
+	if err != nil {
+		yield(event{}, err)
+		return
+	}
+	// The channel has no buffer, so a slow consumer holds at most one waiting read per partition.
+	fetched := make(chan iter.Seq2[event, error])
+	for n, offset := range from {
+		wg.Go(func() { r.follow(ctx, n, offset, isFromOldest, fetched) })
+	}
+	for {
+		select {
+		case events := <-fetched:
+			for e, err := range events {
+				if !yield(e, err) || err != nil {
+					return
 				}
-			case <-ctx.Done():
-				yield(Event[T]{}, ctx.Err())
-				return
 			}
+		case <-ctx.Done():
+			yield(event{}, ctx.Err())
+			return
 		}
 	}
 }
 
+// forwardWithCursors implements Topic.Follow.
+func (r reader) forwardWithCursors(ctx context.Context, after string, yield func(e event, cursor string, err error) bool) {
+	from, err := ParseOffsets(after)
+	if err != nil {
+		yield(event{}, "", r.rejected("read", err.Error()))
+		return
+	}
+	at, err := r.start(ctx, from, Info.Oldest)
+	if err != nil {
+		yield(event{}, "", err)
+		return
+	}
+	r.forward(ctx, from, func(e event, err error) bool {
+		if err == nil {
+			at[e.Partition] = e.Offset + 1
+		}
+		return yield(e, at.String(), err)
+	})
+}
+
 // follow long-polls one partition from an offset on, and sends its events to out until ctx ends or
 // a read fails. With isFromOldest, the offset follows the retention until the first event.
-func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, isFromOldest bool,
-	out chan<- iter.Seq2[Event[T], error]) {
+func (r reader) follow(ctx context.Context, partition int, offset uint64, isFromOldest bool,
+	out chan<- iter.Seq2[event, error]) {
 	f := logs.NewFollower(source{r.definition, partition}, "", r.read.Call(strconv.Itoa(partition), nil))
 	defer f.Close()
 	for isFirst := true; ; isFirst = false {
@@ -269,7 +289,7 @@ func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, isF
 		}
 		events := r.events(partition, batches, offset, noEnd)
 		if err != nil {
-			events = func(yield func(Event[T], error) bool) { yield(Event[T]{Partition: partition, Offset: offset}, err) }
+			events = func(yield func(event, error) bool) { yield(event{Partition: partition, Offset: offset}, err) }
 		} else if len(batches) > 0 {
 			offset = batches[len(batches)-1].End()
 		}
@@ -297,44 +317,42 @@ func (d *definition) oldestAfter(ctx context.Context, a actor.Asker, partition i
 
 // backwardCursor is the position in one partition of a reader that goes from newer to older
 // events, with the events that it has fetched ahead.
-type backwardCursor[T any] struct {
+type backwardCursor struct {
 	before  uint64       // the next event is the one before this offset
 	batches []logs.Batch // fetched, oldest first
-	events  []Event[T]   // of one batch, which is no longer in batches; decoded events take much more memory
+	events  []event      // of one batch, which is no longer in batches; decoded events take much more memory
 }
 
-func (r reader[T]) backward(ctx context.Context, before Offsets) iter.Seq2[Event[T], error] {
-	return func(yield func(Event[T], error) bool) {
-		before, err := r.start(ctx, before, Info.End)
-		cursors := make([]backwardCursor[T], r.Partitions)
-		for n := range cursors {
-			// A partition that the offsets do not name gets 0, and so yields nothing.
-			cursors[n].before = before[n]
-		}
-		for err == nil {
-			var latest *Event[T]
-			for n := 0; n < len(cursors) && err == nil; n++ {
-				c := &cursors[n]
-				if err = r.refill(ctx, n, c); len(c.events) > 0 && (latest == nil || c.events[len(c.events)-1].Time.After(latest.Time)) {
-					latest = &c.events[len(c.events)-1]
-				}
-			}
-			if err == nil {
-				if latest == nil || !yield(*latest, nil) {
-					return
-				}
-				c := &cursors[latest.Partition]
-				c.events = c.events[:len(c.events)-1]
-				c.before = latest.Offset
-			}
-		}
-		yield(Event[T]{}, err)
+func (r reader) backward(ctx context.Context, before Offsets, yield func(event, error) bool) {
+	before, err := r.start(ctx, before, Info.End)
+	cursors := make([]backwardCursor, r.Partitions)
+	for n := range cursors {
+		// A partition that the offsets do not name gets 0, and so yields nothing.
+		cursors[n].before = before[n]
 	}
+	for err == nil {
+		var latest *event
+		for n := 0; n < len(cursors) && err == nil; n++ {
+			c := &cursors[n]
+			if err = r.refill(ctx, n, c); len(c.events) > 0 && (latest == nil || c.events[len(c.events)-1].Time.After(latest.Time)) {
+				latest = &c.events[len(c.events)-1]
+			}
+		}
+		if err == nil {
+			if latest == nil || !yield(*latest, nil) {
+				return
+			}
+			c := &cursors[latest.Partition]
+			c.events = c.events[:len(c.events)-1]
+			c.before = latest.Offset
+		}
+	}
+	yield(event{}, err)
 }
 
 // refill loads the next older batch of events for a backward read, if c.events is empty. c.events
 // stays empty if the partition has no older event.
-func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[T]) (err error) {
+func (r reader) refill(ctx context.Context, partition int, c *backwardCursor) (err error) {
 	for len(c.events) == 0 && c.before > 0 {
 		if len(c.batches) == 0 {
 			c.batches, err = r.batchesBefore(ctx, partition, c.before)
@@ -360,7 +378,7 @@ func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[
 
 // batchesBefore fetches the events that precede an offset, for a backward read. It returns no
 // batches if the partition retains no older event.
-func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint64) ([]logs.Batch, error) {
+func (r reader) batchesBefore(ctx context.Context, partition int, offset uint64) ([]logs.Batch, error) {
 	found, err := r.fetch(partition, readRequest{Offset: offset - 1, Backward: true}, func(c calls.Call) ([]byte, error) {
 		return calls.Poll(ctx, calls.Of(r.asker), c)
 	})

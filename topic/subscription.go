@@ -75,23 +75,23 @@ func Handle[T, S any](t *Topic[T], typ *actor.Type[S], f func(ctx context.Contex
 	none := reflect.TypeFor[actor.None]()
 	target.Define(&host.Method{Name: handlerPrefix + t.Name(), Message: none, Answer: none, IsPrivate: true,
 		Handle: func(ctx context.Context, state any, body []byte) ([]byte, error) {
-			return t.deliver(ctx, body, func(e Event[T]) error { return f(ctx, state.(*S), e) })
+			return t.d.deliver(ctx, body, t.decode, func(e event) error { return f(ctx, state.(*S), typedEvent[T](e)) })
 		}}, f != nil)
 	return &Handler{t.d, typ.Name()}
 }
 
 // deliver runs in a subscriber when a partition tells it of new events. It reads some of them,
 // calls handle for each, and returns the encoded offset that follows the last one handled.
-func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T]) error) ([]byte, error) {
+func (d *definition) deliver(ctx context.Context, body []byte, decode decoder, handle func(event) error) ([]byte, error) {
 	turn, in := host.Current(ctx), binenc.NewReader(body)
 	partition, next, count := int(in.Number()), in.Number(), in.Number()
-	if m := turn.Received(); m == nil || m.Origin.Type != t.Name() {
-		return nil, protocol.Errorf(protocol.AppInvalid, "only topic %s calls this method; publish an event to it", t.Name())
+	if m := turn.Received(); m == nil || m.Origin.Type != d.typ.Name {
+		return nil, protocol.Errorf(protocol.AppInvalid, "only topic %s calls this method; publish an event to it", d.typ.Name)
 	}
 	if !in.Whole() {
-		return nil, protocol.Errorf(protocol.AppInvalid, "the notification of topic %s cannot be decoded", t.Name())
+		return nil, protocol.Errorf(protocol.AppInvalid, "the notification of topic %s cannot be decoded", d.typ.Name)
 	}
-	found, err := t.d.fetch(partition, readRequest{Offset: next}, func(c calls.Call) ([]byte, error) {
+	found, err := d.fetch(partition, readRequest{Offset: next}, func(c calls.Call) ([]byte, error) {
 		// The internal method bypasses the interceptors, which could refuse this read.
 		c.Method, c.Shown = logs.TopicOwnReadMethod, c.Method
 		r, err := calls.Of(turn.Node()).Do(ctx, c)
@@ -100,9 +100,9 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 	if err != nil {
 		return nil, err
 	}
-	droppedAt, dropped := t.d.firstDropped(turn, found.Batches, next)
+	droppedAt, dropped := d.firstDropped(turn, found.Batches, next)
 	var began time.Time
-	for e, err := range (reader[T]{definition: t.d, decode: t.decode}).events(partition, found.Batches, next, next+count) {
+	for e, err := range (reader{definition: d, decode: decode}).events(partition, found.Batches, next, next+count) {
 		if began.IsZero() { // decoding a large batch must not use up the time
 			began = time.Now()
 		}

@@ -67,13 +67,24 @@ type Event[T any] struct {
 type Topic[T any] struct {
 	typeRef
 	d      *definition
-	decode decoder[T]
+	decode decoder // returns a *decodedOf[T]
 }
 
 type typeRef = host.Ref
 
-// A decoder decodes a stored batch of events into their keys and typed values.
-type decoder[T any] func(records []byte) ([]Record[T], error)
+// A decoder decodes a stored batch of events into their keys and values.
+type decoder func(records []byte) (decoded, error)
+
+// decoded is a decoded batch of events, whatever the type of their values.
+type decoded interface {
+	len() int
+	at(i int) (key string, pointerToValue any)
+}
+
+type decodedOf[T any] struct{ records []Record[T] }
+
+func (b *decodedOf[T]) len() int               { return len(b.records) }
+func (b *decodedOf[T]) at(i int) (string, any) { return b.records[i].Key, &b.records[i].Value }
 
 // definition is the part of a Topic that does not depend on the type of its values.
 type definition struct {
@@ -91,37 +102,43 @@ type definition struct {
 // New defines a topic. The name is that of its actor type; see actor.NewType. Values are encoded with CBOR.
 // Errors in the definition are reported by actor.Check, or when a member starts.
 func New[T any](name string, o Options) *Topic[T] {
-	t := newTopic(name, o, decodeRecords[T])
-	d := t.d
-	d.publish = d.typ.Define(&host.Method{Name: "publish", Message: reflect.TypeFor[[]Record[T]](), Answer: reflect.TypeFor[uint64](),
+	d := newDefinition(name, o)
+	t := &Topic[T]{d.typ.Ref(), d, decodeRecords[T]}
+	d.definePublish(reflect.TypeFor[[]Record[T]](), t.decode)
+	d.typ.Topic = untyped{d, t.decode, t.publishJSON}
+	return t
+}
+
+// definePublish defines the method that appends a batch of records, whose Go type is message.
+func (d *definition) definePublish(message reflect.Type, decode decoder) {
+	d.publish = d.typ.Define(&host.Method{Name: "publish", Message: message, Answer: reflect.TypeFor[uint64](),
 		Handle: func(ctx context.Context, s any, body []byte) ([]byte, error) {
 			// This comes first, because decoding can take a thousand times the memory of the batch.
 			if err := checkBatch(body, maxRecordsIn(codec.WithoutAnnotation(body))); err != nil {
 				return nil, err
 			}
-			records, err := t.decode(body)
+			records, err := decode(body)
 			if err != nil {
-				return nil, protocol.Errorf(protocol.AppBadBody, "topic %s: %v", name, err)
+				return nil, protocol.Errorf(protocol.AppBadBody, "topic %s: %v", d.typ.Name, err)
 			}
 			p, err := d.partition(ctx, s.(*state))
 			// The events of a key would lose their order if one of them went to another partition.
-			for i := 0; i < len(records) && err == nil; i++ {
-				err = p.checkKey(records[i].Key)
+			for i := 0; i < records.len() && err == nil; i++ {
+				key, _ := records.at(i)
+				err = p.checkKey(key)
 			}
 			if err != nil {
 				return nil, err
 			}
 			first := p.Head.Next
-			if err := p.append(body, len(records)); err != nil {
+			if err := p.append(body, records.len()); err != nil {
 				return nil, err
 			}
 			return d.typ.Encode(&first)
 		}}, true)
-	d.typ.Topic = untyped{d, boxed(t.decode), t.publishJSON}
-	return t
 }
 
-func newTopic[T any](name string, o Options, decode decoder[T]) *Topic[T] {
+func newDefinition(name string, o Options) *definition {
 	typ := actor.NewType(name, actor.Options[state]{Replicas: o.Replicas})
 	o.Partitions = cmp.Or(o.Partitions, defaultPartitions)
 	o.Retention = cmp.Or(o.Retention, defaultRetention)
@@ -137,12 +154,12 @@ func newTopic[T any](name string, o Options, decode decoder[T]) *Topic[T] {
 	}
 	d.definePartition(typ)
 	d.defineSubscriptions(typ)
-	return &Topic[T]{d.typ.Ref(), d, decode}
+	return d
 }
 
-func decodeRecords[T any](data []byte) (records []Record[T], err error) {
-	err = actor.CBOR.Unmarshal(data, &records)
-	return records, err
+func decodeRecords[T any](data []byte) (decoded, error) {
+	b := new(decodedOf[T])
+	return b, actor.CBOR.Unmarshal(data, &b.records)
 }
 
 // maxRecordsIn returns an upper bound on the records in an encoded batch, from the head of its CBOR
@@ -156,19 +173,6 @@ func maxRecordsIn(data []byte) int {
 		return math.MaxUint16
 	}
 	return len(data)
-}
-
-// converted returns a decoder that applies f to the values of another one.
-func converted[A, B any](decode decoder[A], f func(A) (B, error)) decoder[B] {
-	return func(data []byte) ([]Record[B], error) {
-		in, err := decode(data)
-		out := make([]Record[B], len(in))
-		for i := 0; i < len(in) && err == nil; i++ {
-			out[i].Key = in[i].Key
-			out[i].Value, err = f(in[i].Value)
-		}
-		return out, err
-	}
 }
 
 // Name returns the topic's name.

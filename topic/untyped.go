@@ -20,12 +20,8 @@ import (
 // The API finds it in host.Type.Topic. The values of a change feed are rawChanges.
 type untyped struct {
 	*definition
-	decode      decoder[any]
+	decode      decoder
 	publishJSON func(context.Context, actor.Asker, []Record[json.RawMessage], []rpc.Option) error // nil for a change feed
-}
-
-func boxed[T any](decode decoder[T]) decoder[any] {
-	return converted(decode, func(v T) (any, error) { return v, nil })
 }
 
 // PublishJSON publishes events whose values are given as JSON, with the guarantees of
@@ -117,8 +113,9 @@ func (u untyped) SeekOldest(ctx context.Context, a actor.Asker, s Subscriber) er
 	})
 }
 
-// ValueJSON converts the value of an event to JSON. showState converts the state in a change.
+// ValueJSON converts the value of an event from Read to JSON. showState converts the state in a change.
 func (u untyped) ValueJSON(value any, showState func(typ string, pages map[string][]byte) (json.RawMessage, error)) (_ []byte, err error) {
+	value = reflect.ValueOf(value).Elem().Interface()
 	if u.typ.Feed != nil {
 		show := func(pages map[string][]byte) (json.RawMessage, error) { return showState(u.typ.Feed.Source, pages) }
 		if value, err = readChange(value.(rawChange), show); err != nil {
@@ -129,11 +126,14 @@ func (u untyped) ValueJSON(value any, showState func(typ string, pages map[strin
 }
 
 // Read yields the topic's events from the given offsets on, or those before them if isBackward is
-// set; see Topic.Read and Topic.ReadBackward.
+// set; see Topic.Read and Topic.ReadBackward. Each Value is a pointer.
 func (u untyped) Read(ctx context.Context, a actor.Asker, at Offsets, isBackward bool) iter.Seq2[Event[any], error] {
-	r := reader[any]{u.definition, u.decode, a}
-	if isBackward {
-		return r.backward(ctx, at)
+	return func(yield func(event, error) bool) {
+		r := reader{u.definition, u.decode, a}
+		if isBackward {
+			r.backward(ctx, at, yield)
+		} else {
+			r.forward(ctx, at, yield)
+		}
 	}
-	return r.forward(ctx, at)
 }

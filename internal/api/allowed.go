@@ -46,7 +46,8 @@ func (a *authorizer) allows(r *http.Request, to route) bool { return a.authorize
 
 // requestFor returns the request that the sender of r would send to a route, and that route's
 // declaration. values replace the placeholders of its path. Options.Allow may look at any part of it.
-func requestFor[In, Out any](r *http.Request, target Route[In, Out], values ...string) (*http.Request, route) {
+func requestFor[In, Out any](r *http.Request, to Route[In, Out], values ...string) (*http.Request, route) {
+	target := to.target
 	pattern := target.method + " " + target.path
 	r = r.Clone(r.Context())
 	r.Method = target.method

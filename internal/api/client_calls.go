@@ -65,13 +65,13 @@ func (c *Client) Ask(ctx context.Context, typ, key, method string, read bool, in
 		return problem("rejected", "%s %s: the key is empty", method, typ)
 	}
 	if read {
-		return ReadActor.At(typ, key, method).callInto(ctx, c, in, out)
+		return ReadActor.At(typ, key, method).target.call(ctx, c, in, out)
 	}
 	to := AskActor.At(typ, key, method)
 	if ttl := optionsOf(ctx).TTL; ttl != 0 {
 		to = to.Query(url.Values{"ttl": {ttl.String()}})
 	}
-	return to.callInto(ctx, c, in, out)
+	return to.target.call(ctx, c, in, out)
 }
 
 // Get returns a kv value and its stamp, or rpc.ErrNotFound.

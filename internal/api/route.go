@@ -134,16 +134,22 @@ func rawRoute[In, Out any, H handlers](
 	to.handle = func(s *Server, w http.ResponseWriter, r *http.Request) error {
 		return handle(handlersOf[H](s), w, r)
 	}
-	to.message = bodyType[In]()
-	to.answer = bodyType[Out]()
+	to.message = bodyType(reflect.TypeFor[In]())
+	to.answer = bodyType(reflect.TypeFor[Out]())
+	return Route[In, Out]{declare(to)}
+}
+
+// declare completes a route, and adds it to routes.
+func declare(to route) routeTarget {
 	if to.isBlocking {
 		to.query = slices.Concat(to.query, blockingParameters)
 	}
 	if to.retry == retrySetting {
 		to.query = slices.Concat(to.query, []parameter{seenParameter})
+		handle := to.handle
 		to.handle = func(s *Server, w http.ResponseWriter, r *http.Request) error {
 			ctx := coordinator.WithSeenRevision(r.Context(), uintParam(r, seenParameter.name, 0))
-			return hints{"stale": "cluster status"}.apply(handle(handlersOf[H](s), w, r.WithContext(ctx)))
+			return hints{"stale": "cluster status"}.apply(handle(s, w, r.WithContext(ctx)))
 		}
 	}
 	if !to.takesIdempotencyKey() {
@@ -157,20 +163,23 @@ func rawRoute[In, Out any, H handlers](
 		to.retry = retryAlways
 	}
 	routes = append(routes, to)
-	return Route[In, Out]{method: method, path: path, retry: to.retry}
+	return routeTarget{method: method, path: path, retry: to.retry}
 }
 
-func bodyType[T any]() reflect.Type {
-	if t := reflect.TypeFor[T](); t != reflect.TypeFor[NoBody]() {
-		return t
+func bodyType(t reflect.Type) reflect.Type {
+	if t == reflect.TypeFor[NoBody]() {
+		return nil
 	}
-	return nil
+	return t
 }
 
 // Route is the client's side of a route that takes an In and returns an Out. It is immutable.
 //
 //	page, err := api.Find.At("person", "age").Query(values).Call(ctx, client, nil)
-type Route[In, Out any] struct {
+type Route[In, Out any] struct{ target routeTarget }
+
+// routeTarget is the part of a Route that does not depend on the types of its bodies.
+type routeTarget struct {
 	method, path, query string
 	key                 string // for the query, if the path cannot have it; see survivesInPath
 	retry               retryPolicy
@@ -178,6 +187,11 @@ type Route[In, Out any] struct {
 
 // At returns r with the placeholders of its path, such as {key}, replaced by values in their order.
 func (r Route[In, Out]) At(values ...string) Route[In, Out] {
+	r.target.fill(values)
+	return r
+}
+
+func (r *routeTarget) fill(values []string) {
 	for _, value := range values {
 		before, rest, _ := strings.Cut(r.path, "{")
 		name, after, _ := strings.Cut(rest, "}")
@@ -188,24 +202,25 @@ func (r Route[In, Out]) At(values ...string) Route[In, Out] {
 			r.path = before + escapeSegment(value) + after
 		}
 	}
-	return r
 }
 
 // Query returns r with the given query parameters.
 func (r Route[In, Out]) Query(values url.Values) Route[In, Out] {
-	r.query = values.Encode()
+	r.target.query = values.Encode()
 	return r
 }
 
 // Idempotent returns r for a request that the caller knows to be safe to repeat, although not all
 // requests of the route are.
 func (r Route[In, Out]) Idempotent() Route[In, Out] {
-	r.retry = retryAlways
+	r.target.retry = retryAlways
 	return r
 }
 
 // Path returns the path with its query.
-func (r Route[In, Out]) Path() string {
+func (r Route[In, Out]) Path() string { return r.target.pathAndQuery() }
+
+func (r *routeTarget) pathAndQuery() string {
 	query := r.query
 	if r.key != "" {
 		query = strings.TrimSuffix(keyParameter+"="+url.QueryEscape(r.key)+"&"+query, "&")
@@ -222,18 +237,18 @@ func (r Route[In, Out]) Path() string {
 func (r Route[In, Out]) Call(ctx context.Context, c *Client, in In) (Out, error) {
 	var out Out
 	var message, answer any
-	if bodyType[In]() != nil {
+	if bodyType(reflect.TypeFor[In]()) != nil {
 		message = in
 	}
-	if bodyType[Out]() != nil {
+	if bodyType(reflect.TypeFor[Out]()) != nil {
 		answer = &out
 	}
-	err := r.callInto(ctx, c, message, answer)
+	err := r.target.call(ctx, c, message, answer)
 	return out, err
 }
 
-// callInto is like Call, but decodes the answer into out. in and out may be nil.
-func (r Route[In, Out]) callInto(ctx context.Context, c *Client, in, out any) error {
+// call is like Route.Call, but decodes the answer into out. in and out may be nil.
+func (r routeTarget) call(ctx context.Context, c *Client, in, out any) error {
 	if r.retry == retrySetting {
 		p, err := GetCurrentPlacement.Call(ctx, c, nil)
 		if err != nil {
@@ -241,5 +256,5 @@ func (r Route[In, Out]) callInto(ctx context.Context, c *Client, in, out any) er
 		}
 		r.query = strings.TrimPrefix(fmt.Sprintf("%s&%s=%d", r.query, seenParameter.name, p.Revision), "&")
 	}
-	return c.do(ctx, r.method, r.Path(), r.retry, in, out)
+	return c.do(ctx, r.method, r.pathAndQuery(), r.retry, in, out)
 }

@@ -220,7 +220,7 @@ func (c *Client) Snapshot(ctx context.Context, q snapshot.Query, clusterVersion 
 	}
 	var out binaryBody
 	err = c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
-		return readSnapshot.callInto(ctx, c, body, &out)
+		return readSnapshot.target.call(ctx, c, body, &out)
 	})
 	if err != nil {
 		return snapshot.Page{}, fmt.Errorf("read the keys from token %016x: %w", q.From.Token, err)

@@ -151,7 +151,7 @@ func (c *Client) ImportBatch(ctx context.Context, typ string, rows []json.RawMes
 		to = to.Idempotent()
 	}
 	for {
-		err := to.callInto(ctx, c, in, &out)
+		err := to.target.call(ctx, c, in, &out)
 		p, isProblem := errors.AsType[*Problem](err)
 		// A large row is sent alone, so it is what exceeds the member's limits for a body.
 		isLargeRow := len(rows) == 1 && len(rows[0]) > maxBody/2 && typ != kinds.KV

@@ -35,16 +35,11 @@ const MaxBlob = 1 << 30
 type anyContainer interface {
 	// slot returns the field that points to the container's pages. It also identifies the container.
 	slot() **Pages
-	// key returns the type of a Map's keys.
-	key() reflect.Type
-	// elem returns the type of the values, or nil for bytes.
-	elem() reflect.Type
-	// layout identifies how the container names its pages. Containers with different layouts
-	// cannot read each other's pages.
-	layout() string
+	// types returns the type parameters of the Container.
+	types() (key, value reflect.Type)
 }
 
-// The results of anyContainer.layout. The first word of each is the kind of the container. They are
+// The results of layoutOf. The first word of each is the kind of the container. They are
 // stored in the Raft log, as part of membership.KindContainer, so their spelling never changes.
 const (
 	blobLayout      = "blob"
@@ -57,17 +52,23 @@ const (
 
 func (c *Container[K, V]) slot() **Pages { return &c.p }
 
-func (c *Container[K, V]) key() reflect.Type { return reflect.TypeFor[K]() }
-
-func (c *Container[K, V]) elem() reflect.Type {
-	if c.layout() == blobLayout {
-		return nil
-	}
-	return reflect.TypeFor[V]()
+func (c *Container[K, V]) types() (key, value reflect.Type) {
+	return reflect.TypeFor[K](), reflect.TypeFor[V]()
 }
 
-func (c *Container[K, V]) layout() string {
-	switch k := reflect.Zero(reflect.TypeFor[K]()); {
+// elemOf returns the type of a container's values, or nil for bytes.
+func elemOf(key, value reflect.Type) reflect.Type {
+	if key == reflect.TypeFor[BlobKey]() {
+		return nil
+	}
+	return value
+}
+
+// layoutOf identifies how a container names its pages. Containers with different layouts
+// cannot read each other's pages.
+func layoutOf(c anyContainer) string {
+	key, _ := c.types()
+	switch k := reflect.Zero(key); {
 	case k.Type() == reflect.TypeFor[ListKey]():
 		return listLayout
 	case k.Type() == reflect.TypeFor[BlobKey]():
@@ -86,7 +87,7 @@ func (c *Container[K, V]) layout() string {
 // that belongs to no state gets pages in memory.
 func Read[K, V any](c *Container[K, V]) *Pages {
 	if c.p == nil {
-		c.p = detachedPages(c.elem())
+		c.p = detachedPages(c.types())
 	}
 	return c.p
 }
@@ -129,14 +130,14 @@ func attach(c anyContainer, p *Pages) {
 
 // copyEntries copies the pages of the container c from src to dst, in the codec of dst.
 func copyEntries(c anyContainer, dst, src *Pages) {
-	layout := c.layout()
+	layout := layoutOf(c)
 	if layout == blobLayout { // outside a state, a Blob has a higher limit
 		src.DecodeBlobHeader()
 		if src.Size > dst.MaxBytes() {
 			Fail("field %s: a blob would be %d bytes; at most %d are allowed", dst.Field(), src.Size, dst.MaxBytes())
 		}
 	}
-	elem := c.elem()
+	elem := elemOf(c.types())
 	changesCodec := elem != nil && reflect.TypeOf(dst.codec) != reflect.TypeOf(src.codec)
 	for _, name := range src.Names().All() {
 		b, _ := src.Get(name)

@@ -126,7 +126,8 @@ func (f *ShownField) isWellFormed() bool {
 }
 
 func (f *ShownField) keyType() reflect.Type {
-	return reflect.New(f.goType()).Interface().(anyContainer).key()
+	key, _ := reflect.New(f.goType()).Interface().(anyContainer).types()
+	return key
 }
 
 // numbered returns the name of the page of an element, a block, or an integer key.

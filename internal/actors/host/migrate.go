@@ -54,7 +54,7 @@ func (o *Migration) Read(state any) error {
 func (s *state) dropIncompatible(was *state) {
 	for i, f := range s.d.plan {
 		j := slices.IndexFunc(was.d.plan, func(x field) bool { return x.isContainer && x.name == f.name })
-		if !f.isContainer || j < 0 || s.container(i).layout() == was.container(j).layout() {
+		if !f.isContainer || j < 0 || layoutOf(s.container(i)) == layoutOf(was.container(j)) {
 			continue
 		}
 		p := s.containers[i]

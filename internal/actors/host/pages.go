@@ -30,8 +30,9 @@ type Pages struct {
 }
 
 // detachedPages returns in-memory storage for a Map, List or Blob that does not belong to an
-// actor. elem is the type of its values, or nil for bytes.
-func detachedPages(elem reflect.Type) *Pages {
+// actor. key and value are the type parameters of its Container.
+func detachedPages(key, value reflect.Type) *Pages {
+	elem := elemOf(key, value)
 	empty, ok := emptyPages.Load(elem)
 	if !ok {
 		p := &Pages{codec: codec.Lossless(elem)}

@@ -110,7 +110,7 @@ func (s *state) removeAnnotations(i int, changes []protocol.Change) error {
 // withoutAnnotation returns the named page of field i as cluster version 1 stores it.
 func (s *state) withoutAnnotation(i int, name string, data []byte) []byte {
 	f := &s.d.plan[i]
-	isHeader := f.isContainer && name == s.containers[i].prefix && s.container(i).layout() == listLayout
+	isHeader := f.isContainer && name == s.containers[i].prefix && layoutOf(s.container(i)) == listLayout
 	if f.page == nil || isHeader { // no codec has written it
 		return data
 	}

@@ -76,7 +76,7 @@ func (d *Type) stateFields() []membership.Field {
 			s.addEncoded(f.name, t)
 			continue
 		}
-		s.add(f.name, fmt.Sprintf(membership.KindContainer, reflect.New(t).Interface().(anyContainer).layout()))
+		s.add(f.name, fmt.Sprintf(membership.KindContainer, layoutOf(reflect.New(t).Interface().(anyContainer))))
 		if f.elem != nil && !f.isLog {
 			s.addEncoded(f.name+"[]", f.elem)
 		}

@@ -132,7 +132,7 @@ func (d *Type) ShowFields(pages map[string][]byte) (fields []ShownField, _ error
 func (d *Type) shownField(f field, pages map[string][]byte) ShownField {
 	x := ShownField{Name: f.jsonName, d: d, field: f, pages: pages}
 	if f.isContainer {
-		x.layout = reflect.New(d.State.FieldByIndex(f.index).Type).Interface().(anyContainer).layout()
+		x.layout = layoutOf(reflect.New(d.State.FieldByIndex(f.index).Type).Interface().(anyContainer))
 		x.Container, _, _ = strings.Cut(x.layout, " ")
 	}
 	return x

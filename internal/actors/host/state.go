@@ -93,8 +93,8 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		// lose its other fields.
 		if c, ok := reflect.New(f.Type).Interface().(anyContainer); ok && isOnlyContainer(f.Type) {
 			x.isContainer = true
-			x.isLog = c.layout() == logLayout
-			x.elem = c.elem()
+			x.isLog = layoutOf(c) == logLayout
+			x.elem = elemOf(c.types())
 			pageType = x.elem
 		} else if f.Type.Kind() == reflect.Struct && hasContainer(f.Type) {
 			d.groups = append(d.groups, x.name)
