@@ -105,7 +105,7 @@ func TestLayers(t *testing.T) {
 		rest, isOwn := strings.CutPrefix(pkg+"/", module+"/")
 		return path.Clean(rest), isOwn
 	}
-	forTests := regexp.MustCompile(`^(examples|integration|internal/test|internal/tools)|/storetest$`)
+	forTests := regexp.MustCompile(`^(examples|integration|internal/test|internal/tools)|/(store|cluster)test$`)
 	for _, line := range list(t, "-f", `{{.ImportPath}}|{{join .Imports " "}}|{{join .Deps " "}}`, "./...") {
 		parts := strings.Split(line, "|")
 		pkg, _ := shorten(parts[0])
@@ -128,6 +128,30 @@ func TestLayers(t *testing.T) {
 					t.Errorf("%s imports %s: %s", pkg, name, l.why)
 				}
 			}
+		}
+	}
+}
+
+// If a package has internal tests, go test compiles again each package that imports it and that its tests import.
+// So a test that needs higher layers belongs to a package without internal tests, or to the higher layer.
+func TestTestsDoNotCompileTheProductAgain(t *testing.T) {
+	t.Parallel()
+	// These tests use unexported names, or would cost more as a program of their own, which must be linked.
+	allowed := map[string]string{
+		".":                      "chainmailtest",
+		"client":                 "chainmailtest",
+		"coordinator/membership": "coordinator/command",
+		"engine/store":           "engine/store/internal/storetest engine/store/pebble engine/store/postgres",
+		"server":                 "internal/demo",
+		actors + "/host":         "actor internal/scan internal/status internal/member internal/transfer internal/rows",
+	}
+	module := reflect.TypeFor[Node]().PkgPath()
+	shorten := func(pkg string) string { return path.Clean(strings.TrimPrefix(pkg+"/", module+"/")) }
+	for _, line := range list(t, "-test", "-deps", "-f", "{{if .ForTest}}{{.ForTest}} {{.ImportPath}}{{end}}", "./...") {
+		names := strings.Fields(line)
+		tested, compiled := shorten(names[0]), shorten(strings.TrimSuffix(names[1], "_test"))
+		if compiled != tested && !slices.Contains(strings.Fields(allowed[tested]), compiled) {
+			t.Errorf("the tests of %s compile %s again; move those that import it to another directory", tested, compiled)
 		}
 	}
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -16,10 +14,7 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/cron"
 	"chainmail/chainmailtest"
-	"chainmail/internal/actors/calls"
 	"chainmail/internal/test/testenv"
-	"chainmail/rpc"
-	"chainmail/server/httpapi"
 	"chainmail/workflow"
 )
 
@@ -161,52 +156,6 @@ func TestEachCronTickHasARun(t *testing.T) {
 		c.Skip(day)
 		want(t, "steps after a manual run and another day", len(world.ids["night"]), 7)
 	}, parcel, cron.Type)
-}
-
-func TestReadersSeeNoMetadataAndNoHiddenFields(t *testing.T) {
-	type order struct {
-		Item string
-		Card string `json:"-" cbor:"card"`
-	}
-	changed := workflow.NewSignal[order]("changed")
-	w := workflow.New("order", func(ctx workflow.Context, o order) (order, error) {
-		must(workflow.Await(ctx, "signal", changed, 0))
-		return workflow.Step(ctx, "step", func(ctx context.Context) (order, error) {
-			want(t, "metadata in a step", actor.Metadata(ctx)["authorization"], "SECRET")
-			return o, nil
-		})
-	}, workflow.Options{Signals: []workflow.AnySignal{changed}, Private: true})
-	run(t, one, func(t *testing.T, c cluster, _ *world) {
-		ctx := actor.WithMetadata(t.Context(), map[string]string{"authorization": "SECRET"})
-		o := order{"apples", "SECRET"}
-		wantError(t, w.Start(ctx, c.Client(), "1", o), rpc.ErrRejected)
-		wantError(t, changed.Send(ctx, c.Client(), w, "1", o), rpc.ErrRejected)
-		must(0, errors.Join(changed.Send(ctx, c, w, "1", o), changed.Send(ctx, c, w, "1", o)))
-		must(w.Run(ctx, c, "1", o))
-
-		api := httpapi.New(c.Any(), httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Read }})
-		defer api.Close()
-		for _, path := range []string{"actors/order/1/describe", "actors/order/1/result", "actors?type=order", "workflows"} {
-			answer := httptest.NewRecorder()
-			api.ServeHTTP(answer, httptest.NewRequest("GET", "http://localhost/v1/"+path, nil))
-			if body := answer.Body.String(); strings.Contains(body, "SECRET") || !strings.Contains(body, "succeeded") {
-				t.Errorf("GET %s: got %s, want the run without the secret", path, body)
-			}
-		}
-		// A client that may watch can decode the pages as it likes.
-		listed := must(calls.ListPage(t.Context(), calls.Of(c.Client()), calls.ListQuery{Type: "order", Limit: 1}))
-		if pages := fmt.Sprintf("%s", listed.Items[0].Pages); strings.Contains(pages, "SECRET") || !strings.Contains(pages, "succeeded") {
-			t.Errorf("a client lists %q, want the run without the secret", pages)
-		}
-		type spy struct {
-			Run      struct{ Status string }
-			Input    string `page:"@hidden:input"`
-			Metadata string `page:"@hidden:metadata"`
-		}
-		e := must(testenv.First(actor.NewType("order", actor.Options[spy]{}).Watch(t.Context(), c.Client(), "1")))
-		want(t, "the status that a watcher sees", e.State.Run.Status, "succeeded")
-		want(t, "input and metadata that a watcher sees", e.State.Input+e.State.Metadata, "")
-	}, w)
 }
 
 // The first attempts of a Step and of its UndoFunc ignore their contexts, and have the only slot.

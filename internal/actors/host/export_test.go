@@ -50,5 +50,3 @@ func (h *Host) RunNow(e *protocol.Execute) *protocol.Executed {
 }
 
 var ParseClaim = parseClaim
-
-func (m *Method) MessageType() uint64 { return m.messageType }

@@ -18,23 +18,6 @@ import (
 
 const testGeneration = 0x0e8d4a51000b930e
 
-// PagesOfLongLog returns the state of a key whose log lists full segments with the given total size.
-func PagesOfLongLog(field string, bytes int64) map[string][]byte {
-	w := newWrite(new(protocol.Execute), nil)
-	f := Open(w, field)
-	f.setGeneration(testGeneration)
-	for ; f.Bytes < bytes; f.Bytes += SegmentBytes {
-		f.Next += 2000
-		f.Segments.Append(Segment{End: f.Next, Bytes: SegmentBytes, Generation: f.Generation})
-	}
-	f.head.TailFirst = f.Next
-	f.appended = f.Bytes
-	if err := f.Save(); err != nil {
-		panic(err)
-	}
-	return w.changed
-}
-
 // key is a key with the log L and its segments, without a cluster.
 type key struct {
 	pages    protocol.Pages

@@ -1,4 +1,4 @@
-package host_test
+package actor_test
 
 import (
 	"context"
@@ -89,7 +89,7 @@ func registeredLines(t *testing.T, types []actor.Registered) (lines []string) {
 	}
 	for _, d := range definitions {
 		for _, m := range d.Methods() {
-			lines = append(lines, fmt.Sprintf("%s|%s|%016x\n", d.Name, m.Name, m.MessageType()))
+			lines = append(lines, fmt.Sprintf("%s|%s|%016x\n", d.Name, m.Name, m.Call("", nil).MessageType))
 		}
 	}
 	return lines

@@ -1,4 +1,6 @@
-package logs_test
+// Package clustertest tests logs in whole clusters. In the directory of package logs, these tests
+// would make go test compile all layers above it again.
+package clustertest
 
 import (
 	"bytes"
@@ -680,7 +682,7 @@ func TestCostOfAppend(t *testing.T) {
 			return int(seq()-first) / count, int(total-sent) / count
 		}
 		for key, size := range map[string]int64{"MiB": 1 << 20, "GiB": 1 << 30, "idle": 10 << 20, "full": logs.MaxBytes} {
-			s.restore([]raw.SavedKey{{Type: "room", Key: key, Pages: logs.PagesOfLongLog("Posts", size)}}, false)
+			s.restore([]raw.SavedKey{{Type: "room", Key: key, Pages: pagesOfLongLog("Posts", size)}}, false)
 		}
 		time.Sleep(10 * time.Second) // until these activations have ended
 		for _, key := range []string{"MiB", "GiB"} {
@@ -813,7 +815,7 @@ func TestMigrateChangesAWatchedLog(t *testing.T) {
 		r.Posts.Trim(7)
 		return errors.Join(r.Posts.Redact(8), r.Posts.RedactKey("even"))
 	}})
-	pages := logs.PagesOfLongLog("Posts", 1<<20)
+	pages := pagesOfLongLog("Posts", 1<<20)
 	maps.DeleteFunc(pages, func(name string, _ []byte) bool { return protocol.IsInternal(name) })
 	if got := must(host.TypeOf(rooms).Read(pages)).(*room).Posts.First(); got != 7 {
 		t.Errorf("got the first offset %d, want 7", got)
