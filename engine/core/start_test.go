@@ -81,7 +81,7 @@ func TestOtherIncarnations(t *testing.T) {
 // TestRunsAreApart checks that no two runs of a member have the same number or the same epochs,
 // even if both have seen the same epoch of another member.
 func TestRunsAreApart(t *testing.T) {
-	runs, epochs := map[uint64]Config{}, map[uint64]Config{}
+	runs, ops, epochs := map[uint64]Config{}, map[uint64]Config{}, map[uint64]Config{}
 	for _, c := range []Config{
 		{Incarnation: 1, Start: 1, Boot: 1}, {Incarnation: 1, Start: 2, Boot: 2}, {Incarnation: 2, Start: 3, Boot: 1},
 	} {
@@ -89,6 +89,11 @@ func TestRunsAreApart(t *testing.T) {
 			t.Errorf("runs %+v and %+v have the same number", o, c)
 		}
 		runs[processID(c)] = c
+		op := firstOp(processID(c))
+		if o, used := ops[op]; used {
+			t.Errorf("runs %+v and %+v both begin with operation %d", o, c, op)
+		}
+		ops[op] = c
 		if c.Incarnation != 1 {
 			continue // it has forgotten what the earlier one has promised, and begins with other versions
 		}
