@@ -148,6 +148,8 @@ realtime: ## the tests that assert elapsed real time, one at a time; needs an id
 installation: ## README's ways to install: from an archive, from a git URL, and as a dependency
 	$(GOTEST) -tags nightly -v -run '^TestInstallation$$' ./integration
 
+# The GOGC of make soak would double the heap.
+hundred: export GOGC = 100
 hundred: ## 50 members grow to 100, shrink, and lose a zone, in virtual time; needs 12 GB of memory
 	$(GOTEST) -v -timeout 40m -run TestDoubleHalveAndLoseZone ./integration/inprocess -members 50
 
