@@ -116,7 +116,7 @@ func TestConsole(t *testing.T) {
 	b.shows("members", "standby")
 	b.shows("hot", hostile)
 	b.shows("late", "is running hold")
-	b.shows("health", "1 key keeps its callers waiting")
+	b.shows("health", "1 key keeps its callers waiting Next: open a key under Slow keys")
 	if text := b.text("members"); strings.Contains(text, "Change") {
 		t.Errorf("without the right to change members, the page has %s", text)
 	}
@@ -149,7 +149,7 @@ func TestConsole(t *testing.T) {
 	internalmember.Of(nodes[2]).Crash()
 	b.shows("health", "c is down")
 	b.await(`document.title == "Member c is down"`)
-	b.shows("health", "--remove c --add NEW (or press Change)")
+	b.shows("health", "--replace c=d (or press Change)")
 	b.readable("down")
 
 	internalmember.Of(nodes[1]).Crash()

@@ -4,7 +4,7 @@ import { defineAction, Verdict } from "./actions.js";
 import { post, useLoad, useWatch } from "./api.js";
 import { Dialog, html, useState } from "./components.js";
 import { Leavers } from "./endings.js";
-import { bytes, count, duration, few, percent, short, withButtons } from "./format.js";
+import { adaptAdvice, bytes, count, duration, few, percent, short } from "./format.js";
 
 // A member that is up may only be busy. So the advice to remove it is shown only after this time.
 const adviceDelayNs = 60e9;
@@ -60,7 +60,7 @@ export function Change({ change, mayChange }) {
   return html`<section id="change" aria-label="Running change">
     <${Chain} ...${change} />
     <${Leavers} ...${change.leavers} />
-    <ul class="reasons">${reasonsOf(change).map(text => html`<li>${mayChange ? withButtons(text) : text}</li>`)}</ul>
+    <ul class="reasons">${reasonsOf(change).map(text => html`<li>${adaptAdvice(text, mayChange)}</li>`)}</ul>
     ${mayChange && html`<p class="actions">
       <button id="pause" onClick=${() => steer(change.id, toggle)}>${toggle}</button>
       <button id="abort" class="quiet" onClick=${() => setAbortID(change.id)}>Abort</button>

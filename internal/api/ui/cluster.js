@@ -5,14 +5,14 @@ import { Change, PlanDialog } from "./change.js";
 import { Charts } from "./charts.js";
 import { html, KeyLink, Section, Table, Time, useState, useTitle } from "./components.js";
 import { Endings } from "./endings.js";
-import { bytes, count, duration, number, percent, withButtons } from "./format.js";
+import { adaptAdvice, bytes, count, duration, number, percent } from "./format.js";
 
 // isGone means that the member has stopped during its own removal, so that its last word on changes would mislead.
 // isLate means that the next overview is overdue, so that good health is in doubt.
 export function ClusterPage({ overview, isStale, isGone, isLate }) {
   const mayChange = useAllowed().data?.change_members && !isStale;
   const link = key => html`<${KeyLink} overview=${overview} of=${key} />`;
-  const adapt = problem => mayChange ? { ...problem, next: withButtons(problem.next) } : problem;
+  const adapt = problem => ({ ...problem, next: adaptAdvice(problem.next, mayChange) });
   const health = isLate && overview.health.level === "good"
     ? { level: "warning", text: `Member ${overview.status.member} is slow to answer` } : adapt(overview.health);
   return html`
@@ -54,7 +54,7 @@ export function Health({ level, text, next, children }) {
 
 /** @param {{problems: {level: string, text: string, next?: string}[]}} props */
 const OtherProblems = ({ problems }) => problems.length > 0 && html`<details class="next">
-  <summary>${count(problems.length, "other problem", "other problems")}</summary>
+  <summary>${count(problems.length, "other notice", "other notices")}</summary>
   <ul>${problems.map(p => html`<li data-level=${p.level}>
     <span class="status">${p.text}</span>${p.next && html`<small>Next: ${p.next}</small>`}
   </li>`)}</ul>

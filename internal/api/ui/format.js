@@ -12,11 +12,15 @@ export const truncate = (text, n = 200) => text.length > n ? text.slice(0, n) + 
 export const few = (texts, n = 3) => texts.length > n + 1 ? [...texts.slice(0, n), `and ${texts.length - n} more`] : texts;
 
 /**
- * withButtons adapts a member's advice for a viewer who may change the members, and so has buttons for some commands.
- * @type {(advice?: string) => string | undefined}
+ * adaptAdvice points to the page's own controls where a member's advice names a command.
+ * @param {string | undefined} advice
+ * @param {boolean} mayChange the viewer has the buttons that change the members
  */
-export const withButtons = advice =>
-  advice?.replace("cluster change resume", "press Resume").replace(/cluster change (apply|plan)[^;]*/, "$& (or press Change)");
+export function adaptAdvice(advice, mayChange) {
+  const text = advice?.replace("cluster actors show TYPE KEY", "open a key under Slow keys");
+  if (!mayChange) return text;
+  return text?.replace("cluster change resume", "press Resume").replace(/cluster change (apply|plan)[^;]*/, "$& (or press Change)");
+}
 
 export function duration(ns) {
   const units = [["d", 864e11], ["h", 36e11], ["min", 6e10], ["s", 1e9], ["ms", 1e6]];
