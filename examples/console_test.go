@@ -153,7 +153,7 @@ func TestConsole(t *testing.T) {
 	b.readable("down")
 
 	internalmember.Of(nodes[1]).Crash()
-	b.await(`document.title == "No key answers at member a"`)
+	b.await(`document.title == "No key is available at member a"`)
 	b.choose("#health summary")
 	b.shows("health", "reaches no leader")
 	b.screenshot("no-quorum")
