@@ -65,7 +65,7 @@ dist: ## the files of a release in dist/: an archive for each of PLATFORMS, the 
 # The tiers.
 
 # The compiler, tests and linters keep little and allocate much. Fewer collections save a sixth of their time.
-build check test ci nightly soak integration: export GOGC = 300
+build check test ci integration: export GOGC = 300
 # check and test reuse the results of unchanged packages.
 check test: RUN_FLAGS =
 
@@ -148,8 +148,6 @@ realtime: ## the tests that assert elapsed real time, one at a time; needs an id
 installation: ## README's ways to install: from an archive, from a git URL, and as a dependency
 	$(GOTEST) -tags nightly -v -run '^TestInstallation$$' ./integration
 
-# The GOGC of make soak would double the heap.
-hundred: export GOGC = 100
 hundred: ## 50 members grow to 100, shrink, and lose a zone, in virtual time; needs 12 GB of memory
 	$(GOTEST) -v -timeout 40m -run TestDoubleHalveAndLoseZone ./integration/inprocess -members 50
 
