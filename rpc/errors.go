@@ -35,7 +35,7 @@ const (
 	// ErrDuplicate means that the handler gave its key a value of a unique index that another key has.
 	// Its changes were undone. See actor.Unique.
 	ErrDuplicate Class = "duplicate"
-	// ErrCompacted means that the events at an offset of a topic are no longer retained.
+	// ErrCompacted means that the entries at a position of a topic or a log are no longer retained.
 	ErrCompacted Class = "compacted"
 	// ErrFailed means that the handler returned an error or panicked. Its changes to its own actor
 	// were undone.
