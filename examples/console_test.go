@@ -61,7 +61,7 @@ func (b *browser) chooseAsReader(selector string) {
 	b.t.Helper()
 	b.await(`(sessionStorage.setItem("chainmail-token", "look"), ` + b.element(selector) + `.click(),
 		sessionStorage.setItem("chainmail-token", "call"), true)`)
-	b.shows("receipt", "needs the right write")
+	b.shows("receipt", `needs the "write" right`)
 	b.receipt("It has not taken effect")
 }
 

@@ -67,11 +67,11 @@ func (a *authorizer) authorize(r *http.Request, to route) error {
 	if has >= to.right || isCall && may.allow(call.Type, call.Method) {
 		return nil
 	}
-	needs := "the right " + to.right.String()
+	needs := fmt.Sprintf("the %q right", to.right)
 	// Permissions exist only with grants, so the error names one only then.
 	if isCall && len(*a.grants.Load()) > 0 {
 		if to.right == Write { // a token file cannot grant the right write
-			needs = "the right " + Operate.String()
+			needs = fmt.Sprintf("the %q right", Operate)
 		}
 		needs += fmt.Sprintf(" or the permission %q", call)
 	}
