@@ -57,7 +57,7 @@ func demo(t *testing.T, args ...string) (v verdict, talk string, code int) {
 }
 
 func TestDemo(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessRealTime(t)
 	v, talk, code := demo(t)
 	if code != 0 || v.Verdict != "pass" || v.Lost+v.WrongReads+v.Unanswered != 0 ||
 		v.Imported != 11008 || v.Verified != v.Imported || v.Acknowledged < 2000 || v.Seconds > 180 ||

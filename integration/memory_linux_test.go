@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -31,7 +32,13 @@ const (
 	largeKeys   = 200
 	smallKeys   = 40_000
 	largeBytes  = 900 << 10
+	minFlood    = 30 * time.Second
+	maxFlood    = 10 * time.Minute
 )
+
+// floodedAccounts are the accounts that a flood must fill.
+var floodedAccounts = []string{"key_cache", "block_cache", "inbox", "mailboxes", "loads", "large_states", "listings",
+	"client_requests", "client_answers", "http_requests", "http_headers", "http_answers", "http_watchers"}
 
 // Callers with permission fill all accounts of a member at once, and use all its connections. The member must
 // stay within its memory, renew a lock and answer health checks. The program holds ballast for the accounts
@@ -65,7 +72,7 @@ func TestFullBudgetFitsTheMemoryLimit(t *testing.T) {
 		return fullest["http_watchers"] >= 0.7 && fullest["changes"] >= 0.7 && fullest["mailboxes"] >= 0.7, fmt.Sprint(fullest)
 	})
 	clear(fullest)
-	time.AfterFunc(30*time.Second, stop)
+	began := time.Now()
 	f.start(ctx)
 	var peak atomic.Int64
 	f.repeat(ctx, 1, func(context.Context) {
@@ -73,7 +80,11 @@ func TestFullBudgetFitsTheMemoryLimit(t *testing.T) {
 			peak.Store(max(peak.Load(), anonymousBytes(m)))
 		}
 	})
-	for syncx.Sleep(ctx, 500*time.Millisecond) {
+	isLacking := func(account string) bool { return fullest[account] < 0.7 }
+	// A busy machine takes longer to fill the accounts.
+	for elapsed := time.Duration(0); elapsed < minFlood || elapsed < maxFlood && slices.ContainsFunc(floodedAccounts, isLacking); {
+		time.Sleep(500 * time.Millisecond) // between two samples
+		elapsed = time.Since(began)
 		_, err := lock.Acquire.Ask(waitContext(t), holder, "leader", lock.Request{Holder: strings.Repeat("me", 100), TTL: 600_000})
 		if err != nil {
 			t.Errorf("renew the lock: %v", err)
@@ -84,13 +95,13 @@ func TestFullBudgetFitsTheMemoryLimit(t *testing.T) {
 		}
 		noteAccounts(get("/metrics"), fullest)
 	}
+	stop()
 	t.Logf("peak of %d MiB, %.2f times the limit; fullest accounts: %v", peak.Load()>>20, float64(peak.Load())/memoryLimit, fullest)
 	if peak.Load() > memoryLimit*11/10 {
 		t.Errorf("got %d MiB, want at most 1.1 times %d MiB", peak.Load()>>20, memoryLimit>>20)
 	}
-	for _, name := range []string{"key_cache", "block_cache", "inbox", "mailboxes", "loads", "large_states", "listings",
-		"client_requests", "client_answers", "http_requests", "http_headers", "http_answers", "http_watchers"} {
-		if fullest[name] < 0.7 {
+	for _, name := range floodedAccounts {
+		if isLacking(name) {
 			t.Errorf("the account %s was at most %.2f full, so the test has shown too little", name, fullest[name])
 		}
 	}
