@@ -116,7 +116,7 @@ func tlsCertCmd(c *cli) *cobra.Command {
 	f.StringVar(&caDir, "ca-dir", ".", caDirHelp)
 	f.IntVar(&days, "days", int(certs.CertLifetime/day), certDaysHelp)
 	f.BoolVar(&r.Overwrite, "overwrite", false,
-		`replace ID.pem and ID-key.pem if they exist; while a member uses them, prefer "cluster tls renew"`)
+		`replace ID.pem and ID-key.pem if they exist; while a member uses them, prefer "tls renew"`)
 	cmd.MarkFlagsMutuallyExclusive("install", "config")
 	cmd.MarkFlagsMutuallyExclusive("install", "dir")
 	cmd.MarkFlagsMutuallyExclusive("install", "overwrite")

@@ -136,7 +136,7 @@ func TestTableAssumesNoDecimalMarkAgainstOtherColumns(t *testing.T) {
 		"k;price;count\na;2,5;1,234":            `f:2: column "count" contains "1,234", which may be a fraction`,
 		"k;count;price\na;1.234;\nb;;2.5":       `f:2: column "count" contains "1.234", which may be a fraction`,
 		"k,price,count\na,\"2,5\",\"1,234\"":    "may be a fraction",
-		"k,price,count\na,1.234,\nb,,1.000.000": `f:2: column "price" contains "1.234", which may be 1.234 or 1234, because line 3 has`,
+		"k,price,count\na,1.234,\nb,,1.000.000": `f:2: column "price" contains "1.234", which may be 1.234 or 1234, because line 3 contains`,
 	} {
 		if objects, _, err := readTable(src, "k", people); !strings.Contains(fmt.Sprint(objects, err), want) {
 			t.Errorf("%q: got %s, %v, want %s", src, objects, err, want)

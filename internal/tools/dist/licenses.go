@@ -12,7 +12,7 @@ import (
 var licenseName = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice|patents)`)
 
 // linkedFormat prints the name and the root of a package's module, and the directory of the package.
-const linkedFormat = "{{if .Standard}}go\t{{.Root}}\t{{.Dir}}" +
+const linkedFormat = "{{if .Standard}}go\t{{context.GOROOT}}\t{{.Dir}}" +
 	"{{else if not .Module.Main}}{{.Module.Path}}\t{{.Module.Dir}}\t{{.Dir}}{{end}}"
 
 // licenses returns the licenses of others' code in a program, which ask to be distributed with it.
