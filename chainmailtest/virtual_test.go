@@ -33,7 +33,7 @@ func TestReminderInVirtualTime(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		typ, set, rang := newAlarm()
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
-		delay := testenv.ByTier(0, 5*time.Minute, time.Hour)
+		delay := testenv.ByTier(0, 5*time.Minute, testenv.Size(5*time.Minute, time.Hour))
 		ctx, due := t.Context(), time.Now().Add(delay)
 		if _, err := set.Ask(ctx, c, "a", delay); err != nil {
 			t.Fatal(err)

@@ -53,7 +53,7 @@ func virtual(t *testing.T, runs int, f func(c *cluster, r *rand.Rand)) {
 		runs = 1
 	case testing.Short():
 		runs = (runs + 7) / 8
-	case !testenv.Nightly:
+	case !testenv.Soak:
 		runs = (runs + 3) / 4
 	}
 	first := cmp.Or(*virtualSeed, testenv.Seed(t))
@@ -502,11 +502,7 @@ func TestVirtualRemoveDown(t *testing.T) {
 // members are cut off.
 func TestVirtualClose(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	closes := *virtualCloses
-	if !testenv.Nightly {
-		closes /= 3
-	}
-	virtual(t, closes, func(c *cluster, r *rand.Rand) {
+	virtual(t, *virtualCloses, func(c *cluster, r *rand.Rand) {
 		ids := names(3 + r.IntN(3))
 		all := addrs(ids...)
 		expect := len(ids) * (len(ids) % 2) // an even number is bootstrapped by hand

@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	purchases   = flag.Int("purchases", 100_000, "runs among which the console must find one; a multiple of 1000")
+	purchases   = flag.Int("purchases", testenv.Size(3000, 100_000), "runs among which the console must find one; a multiple of 1000")
 	screenshots = flag.String("screenshots", "", "directory for pictures of the console's pages")
 )
 

@@ -36,7 +36,7 @@ const (
 // TestChart installs deploy/chart, and changes it under load. It does not run in parallel, because
 // its calls must succeed within the default timeout.
 func TestChart(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessSoak(t)
 	r := newRelease(t)
 	r.run("kubectl label namespace default pod-security.kubernetes.io/enforce=restricted")
 	r.run(code(t, "../deploy/README.md", "Kubernetes", "sh"))

@@ -67,7 +67,8 @@ func (c *cluster) runFaults(network *netns, newer string, step func(), whileDead
 // It is also conserved in a snapshot that is saved under that load, and restored into a new cluster.
 func TestTransfersConserveMoney(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	const transfers, accounts, callers = 100_000, 1000, 48
+	const accounts, callers = 1000, 48
+	transfers := testenv.Size[int64](20_000, 100_000)
 	older, err := ownBinary()
 	if err != nil {
 		t.Fatal(err)
@@ -118,7 +119,7 @@ func TestTransfersConserveMoney(t *testing.T) {
 	}
 	restored := startClusterWith(t, older, 3, settings, nil)
 	expect(t, restored, 0, "keys restored", "snapshot", "restore", file, "--overwrite", "--yes")
-	if sum := restored.sumOfAccounts(); sum.Balance != 0 || sum.Paid != sum.Received || sum.Paid < transfers/16 {
+	if sum := restored.sumOfAccounts(); sum.Balance != 0 || sum.Paid != sum.Received || int64(sum.Paid) < transfers/16 {
 		t.Errorf("the restored snapshot has %+v", sum)
 	}
 }

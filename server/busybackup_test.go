@@ -15,8 +15,8 @@ import (
 // Saved and scheduled backups cost what has changed in a busy key, and their restores have each of its outcomes.
 func TestBackupsOfBusyKey(t *testing.T) {
 	testenv.SkipIfShort(t)
-	outcomes := testenv.ByTier(0, 1000, 30_000)
-	fraction := int64(testenv.ByTier(0, 3, 20)) // the key itself has up to 130 outcomes
+	outcomes := testenv.ByTier(0, 1000, testenv.Size(1000, 30_000))
+	fraction := int64(testenv.ByTier(0, 3, testenv.Size(3, 20))) // the key itself has up to 130 outcomes
 	for _, members := range testenv.ByTier(nil, []int{1}, []int{1, 3}) {
 		testenv.VirtualTime(t, func(t *testing.T) {
 			scheduled, saved := t.TempDir(), t.TempDir()

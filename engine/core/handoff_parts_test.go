@@ -108,7 +108,7 @@ func (c *Core) hasAll(want *contents) bool {
 
 // Run it with -records 1000000 for the figures in docs/internals/handoff.md.
 func TestComparisonCostsWhatDiffers(t *testing.T) {
-	records := max(*busyRecords, testenv.ByTier(10_000, 10_000, 200_000))
+	records := max(*busyRecords, testenv.ByTier(10_000, 10_000, testenv.Size(40_000, 200_000)))
 	missed := min(records/1000, 300)
 	current, stale := busyCopies(records, missed), busyCopies(records, 0)
 	for _, event := range []string{"repair", "refill", "fill", "handover"} {

@@ -15,7 +15,7 @@ import (
 // No message that can be decoded may make a Core panic, or stop it. The test changes a few fields of
 // the messages of calls, a refill, a join, a handover and the collection of tombstones.
 func TestChangedMessagesStopNoCore(t *testing.T) {
-	for round := range testenv.ByTier[uint64](2, 10, 1000) {
+	for round := range testenv.ByTier(2, 10, testenv.Size[uint64](100, 1000)) {
 		r := rand.New(rand.NewPCG(testenv.Seed(t), round))
 		disks := map[string]*contents{"a": manyCopies(20), "b": manyCopies(15)}
 		s := newScene(4, func(id string) *contents { return disks[id] })

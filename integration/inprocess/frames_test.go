@@ -53,7 +53,7 @@ func TestExtremeRequests(t *testing.T) {
 		_, _, err := from.Request(t.Context(), n.Addr(), kind, payload)
 		wasAnswered[what] = wasAnswered[what] || err == nil
 	}
-	for range testenv.ByTier(50, 200, 20_000) {
+	for range testenv.ByTier(50, 200, testenv.Size(2000, 20_000)) {
 		for kind, query := range extremeQueries(r) {
 			send(fmt.Sprintf("request %#x", kind), peer, kind, msgpack.Marshal(query))
 		}

@@ -133,7 +133,7 @@ func TestRestoreKeepsNewerStates(t *testing.T) {
 // repeats of the first and the last ones return their first outcomes, errors of the handler included.
 func TestManyIdempotencyKeysOfOneKey(t *testing.T) {
 	t.Parallel()
-	calls, ctx := testenv.ByTier(400, 400, 200_000), t.Context()
+	calls, ctx := testenv.ByTier(400, 400, testenv.Size(20_000, 200_000)), t.Context()
 	typ := actor.NewType("tally", actor.Options[alarm]{})
 	count := actor.Handle(typ, "count", func(_ context.Context, a *alarm, fails bool) (int, error) {
 		a.Set++

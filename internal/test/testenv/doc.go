@@ -6,7 +6,7 @@
 //	gate         .ci/run           none               SkipIfShort
 //	integration  make integration  -tags integration  SkipUnlessIntegration
 //	nightly      make nightly      -tags nightly      SkipUnlessNightly
-//	soak         make soak         -tags soak         SkipUnlessSoak; others read Soak to choose their size
+//	soak         make soak         -tags soak         SkipUnlessSoak; others grow with Size
 //
 // No result may depend on the speed of the machine, except in make realtime (see [CheckRealTime]).
 // The result of the first three tiers must not depend on luck either. So their seeds are fixed (see

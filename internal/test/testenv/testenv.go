@@ -77,6 +77,14 @@ func ByTier[T any](short, gate, nightly T) T {
 	return gate
 }
 
+// Size returns the size of a test in the soak tier, and otherwise the one that fits the nightly budget.
+func Size[T any](nightly, soak T) T {
+	if Soak {
+		return soak
+	}
+	return nightly
+}
+
 // Seed returns the seed for a random test, and logs it. It is 1, unless the environment variable
 // CHAINMAIL_SEED has another one. make nightly and make soak set it to a new value for each run.
 func Seed(t testing.TB) uint64 {
