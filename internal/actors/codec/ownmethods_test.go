@@ -76,10 +76,10 @@ func TestNamesThatGo126IgnoresAreRefusedWithinOwnMethods(t *testing.T) {
 		Name string `json:"नाम,omitempty"`
 	}
 	type quoted struct {
-		Owner string `json:"owner's"`
+		Owner string `json:"owner's"` //lint:ignore SA5008 the test is about odd tags
 	}
 	type harmless struct {
-		Size int `json:"größe,required"`
+		Size int `json:"größe,required"` //lint:ignore SA5008 the test is about odd tags
 	}
 	const accepted = ""
 	for typ, want := range map[reflect.Type]string{
