@@ -58,3 +58,20 @@ func TestIncumbentIsTheEarliestProgramUnlessItHasLost(t *testing.T) {
 		}
 	}
 }
+
+// A write that is claiming a unique value starts again only if it meets a newer placement version.
+func TestRebuildRaisesThePlacementVersion(t *testing.T) {
+	b := Build{Type: "user", Index: "mail", Number: 1}
+	p := Placement{ClusterID: "c", ClusterVersion: upgrade.AbsentObjectors, Version: 7, Base: []ring.Member{{ID: "a"}},
+		Members: []Member{{ID: "a"}},
+		Builds:  []BuildState{{Build: b, IsRebuilding: true, DisputedBy: []string{"a"}}}}
+	// Any command restarts a disputed rebuild whose processes have changed. This one leaves the version alone.
+	trial := Command{Trial: &Trial{Member: "a", Conversions: []Conversion{{Type: "user", To: 1}}}}
+	next, r := Apply(p, trial)
+	if got := next.BuildOf("user", "mail").Build; r.Code != CodeOK || got != b.next() {
+		t.Fatalf("got %+v and build %+v, want build %+v", r, got, b.next())
+	}
+	if next.Version != p.Version+1 {
+		t.Errorf("got version %d, want %d", next.Version, p.Version+1)
+	}
+}
