@@ -148,11 +148,9 @@ func (i *instance) claim(ctx context.Context, v indexedValue) ([]byte, error) {
 		return nil, protocol.Errorf(protocol.AppUnavailable, "%s cannot check a value of the unique index %s: %v",
 			i.key, v.index.Name, err)
 	}
-	t, isSaved := Current(ctx), true
+	t := Current(ctx)
 	// The delivery of a message has saved the pre-images, and holds the endpoint's lock.
-	if t.received == nil && len(t.e.Delivery.Snapshots) > 0 {
-		i.h.withEndpoint(i.act, func(p *endpoint) { isSaved = p.RequirePreImages(t.e) })
-	}
+	isSaved := t.received != nil || i.h.hasPreImages(i.act, t.e)
 	// Otherwise a snapshot could have the value both in this key and in the one that gave it up.
 	if !isSaved {
 		return nil, protocol.Errorf(protocol.AppRetry, "%s is being saved for a snapshot", i.key)
