@@ -213,10 +213,7 @@ func (d *Type) earlierFields() (fields []field) {
 	for version := range d.SchemaVersion {
 		s, _ := d.load(protocol.Pages{}) // there is nothing to decode
 		old := &Migration{From: version, d: d, into: s}
-		func() {
-			defer func() { _ = recover() }() // Migrate need not expect an empty state
-			_ = d.Migrate(old, s.ptr.Interface())
-		}()
+		_ = try(func() error { return d.Migrate(old, s.ptr.Interface()) }) // Migrate need not expect an empty state
 		fields = append(fields, old.read...)
 	}
 	return fields
