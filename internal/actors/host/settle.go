@@ -27,13 +27,13 @@ const maxInlineFields = 16
 // copy would miss changes.
 func (f *field) isScanned() bool { return !f.isContainer && !f.isComparable }
 
-// hasCache reports whether the state has a field that is not stored, and that may point into the others.
-func (d *Type) hasCache() bool {
+// detectCache reports whether the state has a field that is not stored, and that may point into the others.
+func (d *Type) detectCache() bool {
 	isInPage := func(f field) bool { return !f.isContainer && f.page.HasCache() }
 	return slices.ContainsFunc(d.plan, isInPage) || hasUnstoredReference(d.State)
 }
 
-// hasUnstoredReference is hasCache for the fields of a state, or of a nested struct that holds containers.
+// hasUnstoredReference is detectCache for the fields of a state, or of a nested struct that holds containers.
 func hasUnstoredReference(t reflect.Type) bool {
 	for f := range t.Fields() {
 		isGroup := f.Type.Kind() == reflect.Struct && hasContainer(f.Type) && !isOnlyContainer(f.Type)
@@ -45,8 +45,8 @@ func hasUnstoredReference(t reflect.Type) bool {
 	return false
 }
 
-func (s *state) settleOptions(f *field) codec.SettleOptions {
-	return codec.SettleOptions{OmitsAnnotations: s.omitsAnnotations, HasCache: f.hasCache}
+func (s *state) settleOptions() codec.SettleOptions {
+	return codec.SettleOptions{OmitsAnnotations: s.omitsAnnotations, HasCache: s.d.hasCache}
 }
 
 func (s *state) value(f *field) reflect.Value { return s.ptr.Elem().FieldByIndex(f.index) }
@@ -146,12 +146,12 @@ func (s *state) restoreScanned() (isCacheStale bool, _ error) {
 		}
 		// A reload is expensive with a cache, so check first whether the stored content has changed.
 		page, hasPage := s.page(f.name)
-		isUnchanged := f.hasCache && hasPage && f.page.Stores(page, s.value(f))
+		isUnchanged := s.d.hasCache && hasPage && f.page.Stores(page, s.value(f))
 		if !isUnchanged {
 			if err := s.decodeField(*f); err != nil {
 				return false, err
 			}
-			isCacheStale = f.hasCache
+			isCacheStale = s.d.hasCache
 		}
 		s.setFingerprint(i, f.page.Fingerprint(s.value(f), nil))
 	}
@@ -182,7 +182,7 @@ func (s *state) unshareFields(out []codec.Fingerprint) []codec.Fingerprint {
 	}
 	for i := range s.d.plan {
 		if f := &s.d.plan[i]; out[i] != 0 { // otherwise it contains itself, or cannot be encoded
-			f.page.Unshare(s.value(f), aliases, s.settleOptions(f))
+			f.page.Unshare(s.value(f), aliases, s.settleOptions())
 			out[i] = f.page.Fingerprint(s.value(f), nil)
 		}
 	}

@@ -24,7 +24,6 @@ type field struct {
 	isContainer  bool
 	isLog        bool          // it is a container too
 	isComparable bool          // comparing with == detects every change, see codec.IsComparable
-	hasCache     bool          // the state has fields that are not stored, and that may point into this one
 	page         *codec.Page   // encodes it, or a container's values; nil for a Blob
 	merger       *codec.Merger // nil: neither it nor its values can have unknown fields
 	elem         reflect.Type  // of a container's values; nil: bytes
@@ -45,10 +44,7 @@ func (d *Type) makePlan() error {
 		return fmt.Errorf("the state %s is not a struct", d.State)
 	}
 	err := d.addFields(d.State, field{}, map[string]string{})
-	hasCache := d.hasCache()
-	for i := range d.plan {
-		d.plan[i].hasCache = hasCache
-	}
+	d.hasCache = d.detectCache()
 	return err
 }
 
@@ -406,7 +402,7 @@ func (s *state) takeField(f field, v reflect.Value, fingerprint *codec.Fingerpri
 	if codec.IsZero(v) && !needsMerge { // a zero value has no page
 		return protocol.Change{Name: f.name, Delete: true}, wasStored, nil
 	}
-	b, isRewritten, err := f.page.Settle(v, s.settleOptions(&f))
+	b, isRewritten, err := f.page.Settle(v, s.settleOptions())
 	if err != nil {
 		return ch, false, protocol.Errorf(protocol.AppFailed, "type %s: cannot encode field %s: %v", s.d.Name, f.name, err)
 	}

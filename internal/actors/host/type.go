@@ -60,6 +60,7 @@ type Type struct {
 	codes     []uint16 // keys of Errors, sorted
 	plan      []field
 	groups    []string // page names of the nested structs that hold containers; see addFields
+	hasCache  bool     // the state has fields that are not stored, and that may point into the others
 	methods   map[string]*Method
 	indexes   []*Index
 	claims    *Type  // nil if isDerived; see membership.ClaimSuffix
