@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"reflect"
 	"strings"
-	"sync"
 
 	"chainmail/internal/actors/codec"
+	"chainmail/internal/actors/schema"
 )
 
 // Pages is the storage of one Map, List, Blob or Log in an actor's state: those pages of the key whose
@@ -33,18 +33,17 @@ type Pages struct {
 // actor. key and value are the type parameters of its Container.
 func detachedPages(key, value reflect.Type) *Pages {
 	elem := elemOf(key, value)
-	empty, ok := emptyPages.Load(elem)
-	if !ok {
+	empty := emptyPages.Get(elem, func() *Pages {
 		p := &Pages{codec: codec.Lossless(elem)}
 		if elem != nil {
 			p.page = codec.PageOf(p.codec, elem)
 		}
-		empty, _ = emptyPages.LoadOrStore(elem, p)
-	}
-	return empty.(*Pages).detachedLike()
+		return p
+	})
+	return empty.detachedLike()
 }
 
-var emptyPages sync.Map // of reflect.Type to *Pages, because handlers make new containers often
+var emptyPages schema.Memo[reflect.Type, *Pages] // because handlers make new containers often
 
 // detachedLike returns empty storage in memory with the encoding of p.
 func (p *Pages) detachedLike() *Pages { return &Pages{codec: p.codec, page: p.page} }
