@@ -255,7 +255,7 @@ func (i *instance) runLocked(e *protocol.Execute) (x *protocol.Executed) {
 	}
 	x = i.h.finishWrite(e, i.h.dispatch(e, i))
 	i.removals.Note(e, x.Changes)
-	_, isActive := e.State.Get(protocol.ActivePage)
+	isActive := protocol.IsActive(e.State)
 	if isActive && !x.Stop && (protocol.MethodOf(e.Method).RunsStoredWork || hostMethodOf(e.Method).resumesRun) {
 		// A key with the @active marker must run. These methods may have run no handler, which
 		// would start it, and the core sends no protocol.TouchMethod after them.

@@ -94,8 +94,7 @@ func (h *Host) buildIndexes(ctx context.Context, copies CopyLister, d *Type, mis
 // of all keys does not leave them in memory.
 func (i *instance) runConvert(ctx *turnCtx, e *protocol.Execute) *protocol.Executed {
 	x := e.Outcome()
-	_, isActive := e.State.Get(protocol.ActivePage)
-	x.Stop = e.First && !isActive
+	x.Stop = e.First && !protocol.IsActive(e.State)
 	x.Reason = stopped
 	if !e.State.HasState() {
 		return x

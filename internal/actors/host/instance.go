@@ -478,7 +478,7 @@ func (i *instance) backgroundWork(e *protocol.Execute) kinds.Work {
 	case i.d.HasWork == nil:
 		return kinds.StoppableWork
 	case i.loadState == notLoaded: // a failure has discarded the state, so the stored marker still describes it
-		if _, isMarked := e.State.Get(protocol.ActivePage); isMarked {
+		if protocol.IsActive(e.State) {
 			return kinds.PendingWork
 		}
 	case i.d.HasWork(i.st.ptr.Interface()):

@@ -35,7 +35,7 @@ func UpdateActiveMarker(e *protocol.Execute, x *protocol.Executed, work Work) (m
 		// The marker is a page of the state. A delete removes it, and adding it would create the key.
 		return false
 	}
-	_, isMarked := e.State.Get(protocol.ActivePage)
+	isMarked := protocol.IsActive(e.State)
 	needsMarker := work == PendingWork || work == StoppableWork && !x.Stop
 	if needsMarker != isMarked {
 		x.Changes = append(x.Changes, protocol.Change{Name: protocol.ActivePage, Delete: !needsMarker})
