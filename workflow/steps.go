@@ -11,6 +11,7 @@ import (
 	"chainmail/actor"
 	"chainmail/internal/actors/codec"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/syncx"
 )
 
 // Context is the handle through which a workflow function takes steps. It is deliberately not a
@@ -119,11 +120,9 @@ func (p Retry) allows(failures int) bool { return p.MaxAttempts == 0 || failures
 // pause returns the backoff before a retry, with jitter. failures is the number of failed attempts
 // so far, and is at least 1.
 func (p Retry) pause(failures int) time.Duration {
-	d := cmp.Or(p.FirstPause, time.Second)
-	longest := cmp.Or(p.MaxPause, max(time.Minute, d))
-	for d = min(d, longest); failures > 1 && d < longest; failures-- {
-		d += min(d, longest-d)
-	}
+	first := cmp.Or(p.FirstPause, time.Second)
+	longest := cmp.Or(p.MaxPause, max(time.Minute, first))
+	d := syncx.Backoff{First: first, Max: longest}.Delay(failures - 1)
 	return max(d, d+rand.N(d/10+1)) // the sum may overflow
 }
 
