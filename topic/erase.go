@@ -3,8 +3,6 @@ package topic
 import (
 	"context"
 	"maps"
-	"strconv"
-	"strings"
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
@@ -97,8 +95,7 @@ func (p *partition) postSweep(segment uint64, body []byte, at due.Wall) {
 // onRedacted continues a sweep after a segment's reply.
 func (p *partition) onRedacted(body []byte) error {
 	m := p.turn.Received()
-	_, number, _ := strings.Cut(m.Origin.Name, "/")
-	n, _ := strconv.ParseUint(number, 10, 64)
+	_, n := logs.ParseSegmentName(m.Origin.Name)
 	switch {
 	case m.CauseCode != 0 && n >= p.Segments.First():
 		// The segment cannot be decoded, or an operator has discarded the message. It still has the states.

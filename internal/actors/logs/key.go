@@ -198,7 +198,7 @@ func RunKey(e *protocol.Execute) (x *protocol.Executed, err error) {
 	case protocol.ReadLogMethod:
 		x.Body, x.Waits, err = serveRead(w, e)
 	case listsMethod:
-		field, n := parseSegmentName(string(e.Body))
+		field, n := ParseSegmentName(string(e.Body))
 		f := Open(w, field)
 		if field == PartitionField {
 			f = openPartition(w)
@@ -229,7 +229,7 @@ func (f *Field) listing(segment uint64) listing {
 
 // handleReply handles a segment's reply to a store, a drop or a redaction.
 func (w *write) handleReply(m *messages.Message) error {
-	field, n := parseSegmentName(m.Origin.Name)
+	field, n := ParseSegmentName(m.Origin.Name)
 	f := Open(w, field)
 	if m.Method == storeMethod {
 		if f.Stored(m.Tag) {

@@ -38,7 +38,8 @@ func SegmentPrefix(key string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:16]) + "/"
 }
 
-func parseSegmentName(name string) (field string, n uint64) {
+// ParseSegmentName returns the field and the number in the name of a SegmentKey.
+func ParseSegmentName(name string) (field string, n uint64) {
 	_, name, _ = strings.Cut(name, "/")
 	field, number, hasField := strings.Cut(name, "/")
 	if !hasField {
