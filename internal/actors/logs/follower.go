@@ -85,7 +85,7 @@ func (p *position) Unseen(c calls.Cache) (b []byte) {
 	for _, n := range [...]uint64{r.generation, r.redactions, r.first, r.to} {
 		b = binenc.AppendNumber(b, n)
 	}
-	_, unseen := cut(r.batches, p.offsetIn(r.first))
+	unseen := cut(r.batches, p.offsetIn(r.first))
 	b = slices.Grow(b, sizeOf(unseen))
 	for _, x := range unseen {
 		for _, n := range [...]uint64{x.Offset, uint64(x.Count), uint64(x.Time)} {

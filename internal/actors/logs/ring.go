@@ -33,7 +33,7 @@ func newRing(q Request, c Chunk) *ring {
 		r.generation = q.Generation
 		r.redactions = cmp.Or(c.Redactions, q.Redactions) // a topic has redactions, but no generation
 	}
-	_, r.batches = cut(c.Batches, r.from)
+	r.batches = cut(c.Batches, r.from)
 	r.bytes = sizeOf(r.batches)
 	r.to = r.from
 	if n := len(r.batches); n > 0 {
@@ -71,7 +71,7 @@ func (r *ring) extend(late *ring) ring {
 		longer.filled = new(atomic.Uint64)
 		longer.filled.Store(late.to)
 	}
-	_, added := cut(late.batches, r.to)
+	added := cut(late.batches, r.to)
 	longer.batches = append(longer.batches, added...)
 	longer.bytes += sizeOf(added)
 	longer.to = late.to
@@ -91,10 +91,10 @@ func (r *ring) Trim(maxBytes int) calls.Cache {
 
 func (r *ring) Size() int { return r.bytes }
 
-// cut splits batches before the one that has an offset.
-func cut(all []Batch, offset uint64) (before, rest []Batch) {
+// cut returns all without the batches before the one that has an offset.
+func cut(all []Batch, offset uint64) []Batch {
 	n := sort.Search(len(all), func(i int) bool { return all[i].End() > offset })
-	return all[:n], all[n:]
+	return all[n:]
 }
 
 func sizeOf(all []Batch) (bytes int) {

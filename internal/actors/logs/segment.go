@@ -280,8 +280,7 @@ func (r *segmentReader) at(offset uint64) (Batch, bool) {
 	if !isDecoded() {
 		return Batch{}, false
 	}
-	_, rest := cut(r.batches, offset)
-	return rest[0], true
+	return cut(r.batches, offset)[0], true
 }
 
 // serveRead answers a redirect. The answer has no batches if the segment lacks the offset.
