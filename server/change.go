@@ -84,10 +84,7 @@ func (f *changeFlags) request() (admin.ChangeRequest, error) {
 	switch {
 	case q.Members == nil && len(q.Add)+len(q.Remove)+len(q.Replicas) == 0:
 		return q, usage("specify a change: use --add, --remove, --replace, --members or --replicas")
-	case q.Members == nil:
-	case len(q.Members) == 0 || slices.Contains(q.Members, ""):
-		return q, usage("--members is empty, or contains an empty ID; name all members that the ring should have")
-	case len(q.Add)+len(q.Remove) > 0:
+	case q.Members != nil && len(q.Add)+len(q.Remove) > 0:
 		return q, usage("--members names the whole ring, so it cannot be combined with --add, --remove or --replace")
 	}
 	return q, nil

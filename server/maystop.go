@@ -25,9 +25,6 @@ func mayStopCmd(c *cli) *cobra.Command {
 	delay := cmd.Flags().Duration("delay", 0, "wait this long first, for load balancers to drop the member; counts toward --timeout")
 	c.addTimeoutFlag(cmd, readyTimeout)
 	cmd.RunE = func(_ *cobra.Command, ids []string) error {
-		if *zone == "" && cmd.Flags().Changed("zone") {
-			return usage("--zone needs the name of a zone")
-		}
 		if slices.Contains(ids, "") { // it would mean the asked member
 			return usage("an ID is empty")
 		}
