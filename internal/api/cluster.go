@@ -38,8 +38,8 @@ type (
 // NoClusterHint is the hint of an error from a member that belongs to no cluster.
 const NoClusterHint = status.NoClusterHint
 
-func (h *clusterHandlers) status(_ context.Context, r *http.Request, _ NoBody) (Status, error) {
-	if err := h.catchUpIfAsked(r); err != nil {
+func (h *clusterHandlers) status(ctx context.Context, r *http.Request, _ NoBody) (Status, error) {
+	if err := h.catchUpIfAsked(ctx, r); err != nil {
 		return Status{}, err
 	}
 	if boolParam(r, "local", false) {
@@ -53,11 +53,11 @@ func (h *clusterHandlers) status(_ context.Context, r *http.Request, _ NoBody) (
 }
 
 // catchUpIfAsked calls catchUp if r has currentParameter.
-func (h *clusterHandlers) catchUpIfAsked(r *http.Request) error {
+func (h *clusterHandlers) catchUpIfAsked(ctx context.Context, r *http.Request) error {
 	if !boolParam(r, currentParameter.name, false) || !h.coord.Joined() { // without a cluster, there is no leader to wait for
 		return nil
 	}
-	err := h.catchUp(r)
+	err := h.catchUp(ctx, r)
 	if why := h.coord.NoLeaderReason(); why != "" && errors.Is(err, coordinator.ErrNoLeader) {
 		return problem("no-leader", "%s", why)
 	}
@@ -66,12 +66,7 @@ func (h *clusterHandlers) catchUpIfAsked(r *http.Request) error {
 
 // catchUp waits until this member has the leader's current placement. A member that has just
 // started may have a stale one that shows every member as up.
-func (h *clusterHandlers) catchUp(r *http.Request) error {
-	ctx, done, err := requestContext(r)
-	if err != nil {
-		return err
-	}
-	defer done()
+func (h *clusterHandlers) catchUp(ctx context.Context, r *http.Request) error {
 	p, err := h.coord.LeaderPlacement(ctx)
 	if err != nil {
 		return err
@@ -149,8 +144,8 @@ func (h *clusterHandlers) mayStop(ctx context.Context, r *http.Request, _ NoBody
 	return StopVerdict{MayStop: true, Members: ids}, nil
 }
 
-func (h *clusterHandlers) placement(_ context.Context, r *http.Request, _ NoBody) (membership.Placement, error) {
-	if err := h.catchUpIfAsked(r); err != nil {
+func (h *clusterHandlers) placement(ctx context.Context, r *http.Request, _ NoBody) (membership.Placement, error) {
+	if err := h.catchUpIfAsked(ctx, r); err != nil {
 		return membership.Placement{}, err
 	}
 	return *h.coord.Placement(), nil
