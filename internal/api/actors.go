@@ -50,7 +50,7 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 	metered := newMeter(h.long.budget, w)
 	defer metered.reset()
 	sender = meteredSender{sender, metered}
-	return respond(h.long.budget, metered, r, func(ctx context.Context) (any, error) {
+	return respond(h.long.budget, metered, r, http.StatusOK, func(ctx context.Context) (any, error) {
 		if m == nil {
 			// The built-in types kv and counter have their own conversions from and to JSON.
 			return askBuiltin(ctx, sender, r, methods[typ][name])

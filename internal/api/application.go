@@ -75,7 +75,7 @@ func serveJSON[Req, Resp any](
 	var req Req
 	err := readBody(r, &req)
 	if err == nil {
-		err = respond(b, w, r, func(ctx context.Context) (Resp, error) {
+		err = respond(b, w, r, http.StatusOK, func(ctx context.Context) (Resp, error) {
 			return f(r.WithContext(guardIdempotencyKey(ctx, r, req)), req)
 		})
 	}

@@ -264,7 +264,7 @@ func (h *clusterHandlers) limits(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(r, &l); err != nil {
 		return err
 	}
-	return respond(h.long.budget, w, r, func(ctx context.Context) (any, error) {
+	return respond(h.long.budget, w, r, http.StatusOK, func(ctx context.Context) (any, error) {
 		return l, h.coord.SetLimits(ctx, l)
 	})
 }
@@ -313,17 +313,13 @@ func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	q.Key = cmp.Or(key, q.Key)
-	ctx, done, err := requestContext(r)
-	if err != nil {
-		return err
-	}
-	defer done()
-	ch, err := h.node.Coordinator().Submit(ctx, q)
-	if err != nil {
-		return err
-	}
-	w.Header().Set("Location", withMountPrefix(r, GetProgress.At(ch.ID).Path()))
-	return reply(h.long.budget, w, r, http.StatusAccepted, ch)
+	return respond(h.long.budget, w, r, http.StatusAccepted, func(ctx context.Context) (membership.Change, error) {
+		ch, err := h.node.Coordinator().Submit(ctx, q)
+		if err == nil {
+			w.Header().Set("Location", withMountPrefix(r, GetProgress.At(ch.ID).Path()))
+		}
+		return ch, err
+	})
 }
 
 func (h *clusterHandlers) progress(ctx context.Context, r *http.Request, _ NoBody) (admin.ChangeProgress, error) {

@@ -145,7 +145,7 @@ func (h *actorHandlers) readLog(w http.ResponseWriter, r *http.Request) error {
 	}
 	metered := newMeter(h.long.budget, w)
 	defer metered.reset()
-	return logHints.apply(respond(h.long.budget, metered, r, func(ctx context.Context) (LogPage, error) {
+	return logHints.apply(respond(h.long.budget, metered, r, http.StatusOK, func(ctx context.Context) (LogPage, error) {
 		return q.page(ctx, meteredSender{calls.Of(h.node), metered}, direction, limitParam(r))
 	}))
 }

@@ -33,10 +33,10 @@ func reply(b *budget.Budget, w http.ResponseWriter, r *http.Request, status int,
 	return sendBody(b, w, r, status, jsonMedia, append(body, '\n'))
 }
 
-// respond calls f with the request's timeout, and sends its result as the JSON response. If f
-// fails, it sends nothing and returns the error.
+// respond calls f with the request's timeout, and sends its result as the JSON response, with the
+// given status. If f fails, it sends nothing and returns the error.
 func respond[T any](
-	b *budget.Budget, w http.ResponseWriter, r *http.Request, f func(context.Context) (T, error),
+	b *budget.Budget, w http.ResponseWriter, r *http.Request, status int, f func(context.Context) (T, error),
 ) error {
 	ctx, done, err := requestContext(r)
 	if err != nil {
@@ -50,7 +50,7 @@ func respond[T any](
 	if _, isPending := any(out).(noAnswerYet); isPending {
 		return reply(b, w, r, http.StatusAccepted, out)
 	}
-	return reply(b, w, r, http.StatusOK, out)
+	return reply(b, w, r, status, out)
 }
 
 // readBody parses a JSON body. Unknown fields are an error. So is a missing body, unless v has no

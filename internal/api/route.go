@@ -113,16 +113,9 @@ func jsonRoute[In, Out any, H handlers](
 				return err
 			}
 		}
-		ctx, done, err := requestContext(r)
-		if err != nil {
-			return err
-		}
-		defer done()
-		out, err := handle(h, ctx, r, in)
-		if err != nil {
-			return err
-		}
-		return reply(h.budget(), w, r, cmp.Or(to.status, http.StatusOK), out)
+		return respond(h.budget(), w, r, cmp.Or(to.status, http.StatusOK), func(ctx context.Context) (Out, error) {
+			return handle(h, ctx, r, in)
+		})
 	}, to)
 }
 

@@ -66,7 +66,7 @@ func (h *actorHandlers) getState(w http.ResponseWriter, r *http.Request) error {
 	metered := newMeter(h.long.budget, w)
 	defer metered.reset()
 	sender := meteredSender{calls.External(h.node), metered}
-	return respond(h.long.budget, metered, r, func(ctx context.Context) (State, error) {
+	return respond(h.long.budget, metered, r, http.StatusOK, func(ctx context.Context) (State, error) {
 		return h.readState(ctx, sender, r)
 	})
 }
