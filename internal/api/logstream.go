@@ -32,15 +32,16 @@ const (
 	logRetryField = "retry: 1000\n"
 )
 
-// followerCursor returns the cursor of a stream. A browser repeats its URL when it reconnects, so the header wins.
-func followerCursor(r *http.Request) string {
-	return cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("after"))
+// followerCursor returns the cursor of a stream: the Last-Event-ID header, or else the named query parameter.
+// A browser repeats its URL when it reconnects, so the header wins.
+func followerCursor(r *http.Request, name string) string {
+	return cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get(name))
 }
 
 func (h *actorHandlers) followLog(w http.ResponseWriter, r *http.Request) error {
 	ctx, done := h.long.untilClosed(r.Context())
 	defer done()
-	q, err := h.logReadOf(r, followerCursor(r))
+	q, err := h.logReadOf(r, followerCursor(r, "after"))
 	if err == nil {
 		s := h.long.newStream(w)
 		err = h.long.sendEvents(s, r, h.logEvents.follow(ctx, s, q, logProblem))
@@ -62,7 +63,7 @@ func (h *LogHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if server, ok := ctx.Value(http.ServerContextKey).(*http.Server); ok {
 		defer context.AfterFunc(untilShutdown(server), cancel)() // Shutdown would wait for the stream
 	}
-	q, err := newLogRead(h.Log, r, followerCursor(r))
+	q, err := newLogRead(h.Log, r, followerCursor(r, "after"))
 	if err = cmp.Or(CheckRouteKey(r), err); err == nil {
 		s := newStream(cmp.Or(BudgetOf(h.Asker), servingBudget(r)), calls.Of(h.Asker), w)
 		err = s.writeEvents(r, publicProblem, h.events.follow(ctx, s, q, publicProblem))

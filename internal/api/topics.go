@@ -169,7 +169,7 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 	isBackward := boolParam(r, "backward", false)
 	// Check the offsets first. An error status stops a browser's EventSource, but one inside the
 	// stream makes it reconnect.
-	from := resumeOffsets(r)
+	from := followerCursor(r, "from")
 	at, undone, err := t.StartOffsets(ctx, h.node, from, isBackward)
 	if err != nil {
 		return keepReconnecting(w, err, problemOf)
@@ -226,9 +226,3 @@ func (c *Client) ReadTopic(ctx context.Context, name, from string, isBackward bo
 
 // lastEventHeader is the header in which a browser sends its resume token when it reconnects.
 const lastEventHeader = "Last-Event-ID"
-
-// resumeOffsets returns the position at which the client wants to resume a stream: the Last-Event-ID
-// header, or else ?from=.
-func resumeOffsets(r *http.Request) string {
-	return cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("from"))
-}
