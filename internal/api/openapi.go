@@ -50,7 +50,7 @@ func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	// Of two Go types with one name, the first keeps it. So the application's types come last.
 	d.parts.Of(reflect.TypeFor[Problem]())
 	d.parts.Of(reflect.TypeFor[admin.Event]())
-	d.addRoutes(s.routes)
+	d.addRoutes(routes)
 	// Viewers list tags in the order of the document, where the actor types come before the routes.
 	routeTags := len(d.tags)
 	d.addTypes(s.actors.types)

@@ -53,7 +53,6 @@ type Server struct {
 	long    *longRequests
 	cluster *clusterHandlers
 	actors  *actorHandlers
-	routes  []route
 	mux     *http.ServeMux
 	keyed   []keyedRoute // see byKey
 	closing sync.Once
@@ -80,7 +79,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 		node: node, coord: coord, auth: auth, long: long,
 		cluster: &clusterHandlers{node: node, coord: coord, types: types, opt: opt, auth: auth, long: long},
 		actors:  &actorHandlers{node: node, types: types, auth: auth, long: long},
-		routes:  routes, mux: http.NewServeMux(),
+		mux:     http.NewServeMux(),
 	}
 	for _, r := range routes {
 		h := http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
