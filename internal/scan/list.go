@@ -13,7 +13,6 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
-	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/due"
@@ -446,13 +445,8 @@ func (c *listAttempt) replicaSetsAt(typ string, t ring.Token) [][]string {
 // predicate.
 func majority(sets [][]string, agrees func(id string, gains bool) bool) bool {
 	for _, set := range sets {
-		n := 0
-		for _, id := range set {
-			if agrees(id, !slices.Contains(sets[0], id)) {
-				n++
-			}
-		}
-		if n < core.W(len(set)) {
+		disagrees := func(id string) bool { return !agrees(id, !slices.Contains(sets[0], id)) }
+		if !membership.HasMajority(set, disagrees) {
 			return false
 		}
 	}
