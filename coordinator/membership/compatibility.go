@@ -222,8 +222,5 @@ func whyRenamed(mine, theirs []Field, where string) string {
 
 // onlyIn returns the fields of a that have no place in b.
 func onlyIn(a, b []Field) []Field {
-	return slices.DeleteFunc(slices.Clone(a), func(f Field) bool {
-		_, found := slices.BinarySearchFunc(b, f, CompareFields)
-		return found
-	})
+	return slices.DeleteFunc(slices.Clone(a), Fields(b).has)
 }
