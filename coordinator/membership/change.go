@@ -262,8 +262,7 @@ func (p *Placement) ChangeBegan() uint64 {
 // from the change that it replaced (older). It skips the members that the new change names itself
 // (named).
 func withInherited(list, older, named []string) []string {
-	rest := slices.DeleteFunc(slices.Clone(older), func(id string) bool { return slices.Contains(named, id) })
-	return slices.Concat(list, rest)
+	return slices.Concat(list, difference(older, named))
 }
 
 // Steps returns the remaining steps of the running change, from Base to Target, or nil if no step

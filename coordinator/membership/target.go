@@ -139,8 +139,6 @@ func withFounders(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 		add = append(add, id)
 	}
 	c.Add = add
-	c.Remove = slices.DeleteFunc(slices.Clone(c.Remove), func(id string) bool {
-		return slices.Contains(p.Founders, id)
-	})
+	c.Remove = difference(c.Remove, p.Founders)
 	return c, Result{}
 }
