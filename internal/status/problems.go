@@ -287,13 +287,10 @@ func (l *problemList) addPrograms(f facts) {
 }
 
 // needed returns the IDs of the members that match, among those that should serve keys now.
-func (f facts) needed(matches func(admin.MemberStatus) bool) (ids []string) {
-	for _, m := range f.activity.Members {
-		if !m.Down && f.placement.Places(m.ID) && matches(m) {
-			ids = append(ids, m.ID)
-		}
-	}
-	return ids
+func (f facts) needed(matches func(admin.MemberStatus) bool) []string {
+	return idsOf(f.activity.Members, func(m admin.MemberStatus) bool {
+		return !m.Down && f.placement.Places(m.ID) && matches(m)
+	})
 }
 
 // whyRebuilding returns what a rebuild waits for.
