@@ -11,6 +11,7 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -43,7 +44,7 @@ func open(l destination.Location) (destination.Store, error) {
 	if err := s3utils.CheckValidBucketName(l.Bucket); err != nil {
 		return nil, err
 	}
-	l.Endpoint = cmp.Or(l.Endpoint, firstVariable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"))
+	l.Endpoint = cmp.Or(l.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"))
 	endpoint, err := destination.ParseEndpoint(cmp.Or(l.Endpoint, amazon))
 	if err != nil {
 		return nil, fmt.Errorf("AWS_ENDPOINT_URL: %w", err)
@@ -56,7 +57,7 @@ func open(l destination.Location) (destination.Store, error) {
 	keys := &chain{providers: providers(l)}
 	core, err := minio.NewCore(endpoint.Host, &minio.Options{Secure: isSecure, Transport: transport,
 		Creds:  credentials.New(keys),
-		Region: cmp.Or(l.Region, firstVariable("AWS_REGION", "AWS_DEFAULT_REGION"))})
+		Region: cmp.Or(l.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"))})
 	if err != nil {
 		return nil, err
 	}

@@ -59,15 +59,6 @@ func (d keysDir) RetrieveWithCredContext(*credentials.CredContext) (credentials.
 
 func (keysDir) IsExpired() bool { return true }
 
-func firstVariable(names ...string) string {
-	for _, name := range names {
-		if value := os.Getenv(name); value != "" {
-			return value
-		}
-	}
-	return ""
-}
-
 // chain is like credentials.Chain, which hides all errors, and sends requests unsigned if nothing is found.
 type chain struct {
 	providers []credentials.Provider
