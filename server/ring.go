@@ -78,7 +78,7 @@ func ringLocateCmd(c *cli) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if _, err := clusterTypes(p.Replicas, args[0]); err != nil {
+		if err := checkClusterType(p.Replicas, args[0]); err != nil {
 			return err
 		}
 		return c.Print(out, func(w io.Writer) {

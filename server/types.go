@@ -52,17 +52,14 @@ func (c *cli) checkMessage(typ, method string, message []byte) error {
 	return nil
 }
 
-// clusterTypes returns the sorted names of the cluster's actor types, taken from the placement's
-// replica counts. It fails if one of the needed types is missing. A type stays in the placement
-// even when no member runs it any more, because its keys may still exist.
-func clusterTypes(replicas map[string]int, needed ...string) ([]string, error) {
+// checkClusterType fails if typ is not in the placement's replica counts. A type stays in the
+// placement even when no member runs it any more, because its keys may still exist.
+func checkClusterType(replicas map[string]int, typ string) error {
 	types := slices.DeleteFunc(slices.Sorted(maps.Keys(replicas)), func(typ string) bool { return typ == "" })
-	for _, typ := range needed {
-		if !slices.Contains(types, typ) {
-			return nil, usage("the cluster has no type %q; its types are %s", typ, strings.Join(types, ", "))
-		}
+	if !slices.Contains(types, typ) {
+		return usage("the cluster has no type %q; its types are %s", typ, strings.Join(types, ", "))
 	}
-	return types, nil
+	return nil
 }
 
 func actorsSchemaCmd(c *cli) *cobra.Command {
