@@ -187,7 +187,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 			return a.grants.Load().Calls(api.Caller{Certificate: certificate, Token: token})
 		}
 	}
-	a.cfg.Node.HTTPAddr = advertisedAddr(l.Addr(), a.cfg.Node.Advertise)
+	a.cfg.Node.HTTPAddr = advertisedAddr(l.Addr().(*net.TCPAddr), a.cfg.Node.Advertise)
 	a.cfg.Node.Logger = logging.Slog(a.log)
 	a.cfg.Node.Version = a.program.Version
 	var isServing atomic.Bool

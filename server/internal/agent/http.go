@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"runtime/debug"
+	"strconv"
 	"strings"
 	"time"
 
@@ -190,12 +191,8 @@ func (a *agent) stopHTTP() {
 // advertisedAddr returns the API address to advertise to other members. That is the bound address,
 // unless its host is a wildcard. Then the host comes from the setting "advertise", or else from
 // os.Hostname.
-func advertisedAddr(bound net.Addr, advertise string) string {
-	host, port, err := net.SplitHostPort(bound.String())
-	if err != nil {
-		return ""
-	}
-	if ip := net.ParseIP(host); ip == nil || !ip.IsUnspecified() {
+func advertisedAddr(bound *net.TCPAddr, advertise string) string {
+	if !bound.IP.IsUnspecified() {
 		return bound.String()
 	}
 	if h, _, err := net.SplitHostPort(advertise); err == nil {
@@ -205,7 +202,7 @@ func advertisedAddr(bound net.Addr, advertise string) string {
 	if advertise == "" {
 		advertise, _ = os.Hostname()
 	}
-	return net.JoinHostPort(advertise, port)
+	return net.JoinHostPort(advertise, strconv.Itoa(bound.Port))
 }
 
 // hosts returns the host names that the API accepts in the Host header: those of the member's
