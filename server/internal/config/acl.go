@@ -33,6 +33,5 @@ func (a *ACL) check() error {
 // reach.
 func (a Agent) PlainTokens() bool {
 	host, _, _ := net.SplitHostPort(a.HTTPBind)
-	ip := net.ParseIP(host)
-	return a.TokenFile != "" && a.Node.TLS.CAFile == "" && host != "localhost" && (ip == nil || !ip.IsLoopback())
+	return a.TokenFile != "" && a.Node.TLS.CAFile == "" && host != "localhost" && !net.ParseIP(host).IsLoopback()
 }

@@ -204,7 +204,7 @@ func (f *File) checkAddresses() error {
 		return fmt.Errorf(`"bind_addr" is %q; write a host name or an IP address, `+
 			"and the ports in ports.cluster and ports.http", f.BindAddr)
 	}
-	wild := func(host string) bool { ip := net.ParseIP(host); return ip != nil && ip.IsUnspecified() }
+	wild := func(host string) bool { return net.ParseIP(host).IsUnspecified() }
 	// Derive the advertised host as the member will, to recognize its own entry in retry_join.
 	self := f.Advertise
 	if host, _, err := net.SplitHostPort(self); err == nil {
