@@ -116,10 +116,7 @@ func (f *File) bindHost() string {
 	return "127.0.0.1"
 }
 
-const (
-	minMultiplier, maxMultiplier = 0.05, 10
-	maxMessageLimit              = chainmail.MaxMessage
-)
+const minMultiplier, maxMultiplier = 0.05, 10
 
 // check rejects invalid or contradictory settings. chainmail.Config.Check validates the rest.
 func (f *File) check(a Agent) error {
@@ -139,8 +136,8 @@ func (f *File) check(a Agent) error {
 		return fmt.Errorf("membership.max_voters is %d; at least 1 is needed", f.Membership.MaxVoters)
 	case f.Limits.HTTPConnections < 1:
 		return fmt.Errorf("limits.http_connections is %d; it must be at least 1", f.Limits.HTTPConnections)
-	case a.Node.Limits.State < 1<<10 || a.Node.Limits.State > maxMessageLimit:
-		return fmt.Errorf("limits.max_message is %s; 1KiB to %d bytes are allowed", f.Limits.MaxMessage, maxMessageLimit)
+	case a.Node.Limits.State < 1<<10 || a.Node.Limits.State > chainmail.MaxMessage:
+		return fmt.Errorf("limits.max_message is %s; 1KiB to %d bytes are allowed", f.Limits.MaxMessage, chainmail.MaxMessage)
 	case zeroLimit(a.Node.Limits) != "":
 		return fmt.Errorf("limits.%s is 0; it must be at least 1", zeroLimit(a.Node.Limits))
 	case a.Node.Membership.DownAfter < minDownAfter:
