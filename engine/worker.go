@@ -73,35 +73,31 @@ func (e *Engine) give(in core.Input) {
 // waited for are durable.
 func (e *Engine) giveAll(ms []protocol.Message) {
 	for _, w := range e.workers {
-		g := &core.Group{Msgs: make([]protocol.Message, 0, w.count(ms))}
-		for i := range ms {
-			if w.shards>>ms[i].Shard&1 != 0 {
-				g.Msgs = append(g.Msgs, ms[i])
-			}
-		}
-		if len(g.Msgs) > 0 {
+		if g := w.group(ms); len(g.Msgs) > 0 {
 			w.enqueue(item{in: g, shards: core.ShardsOf(g, protocol.Shards)})
 		}
 	}
 }
 
-// count returns how many of the messages are for this worker's shards.
-func (w *worker) count(ms []protocol.Message) (n int) {
+// group returns the messages that are for this worker's shards, as one input.
+func (w *worker) group(ms []protocol.Message) *core.Group {
+	n := 0
 	for i := range ms {
 		n += int(w.shards >> ms[i].Shard & 1)
 	}
-	return n
-}
-
-// deliver queues those messages of a frame that are for this worker's shards. It returns the ones
-// that it refused.
-func (w *worker) deliver(ms []protocol.Message) (refused []protocol.Message) {
-	g := &core.Group{Msgs: make([]protocol.Message, 0, w.count(ms))}
+	g := &core.Group{Msgs: make([]protocol.Message, 0, n)}
 	for i := range ms {
 		if w.shards>>ms[i].Shard&1 != 0 {
 			g.Msgs = append(g.Msgs, ms[i])
 		}
 	}
+	return g
+}
+
+// deliver queues those messages of a frame that are for this worker's shards. It returns the ones
+// that it refused.
+func (w *worker) deliver(ms []protocol.Message) (refused []protocol.Message) {
+	g := w.group(ms)
 	if len(g.Msgs) == 0 {
 		return nil
 	}
