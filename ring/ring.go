@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"sort"
 )
 
 // Member holds the properties of a member that decide its tokens and replica sets on a ring.
@@ -220,8 +219,8 @@ func (r *Ring) Params() Params { return r.params }
 
 // Has reports whether a member is on the ring.
 func (r *Ring) Has(id string) bool {
-	i := sort.Search(len(r.members), func(i int) bool { return r.members[i].ID >= id })
-	return i < len(r.members) && r.members[i].ID == id
+	_, ok := find(r.members, id)
+	return ok
 }
 
 // Arc returns the range between two adjacent tokens of the ring that contains t. All tokens of an
