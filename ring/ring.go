@@ -264,9 +264,7 @@ func (r *Ring) Digest() uint64 {
 	for i, t := range r.tokens {
 		binary.BigEndian.PutUint64(b[:], uint64(t))
 		binary.BigEndian.PutUint32(b[8:], r.owner[i])
-		for _, x := range b {
-			h = (h ^ uint64(x)) * fnvPrime
-		}
+		h = fnv(h, string(b[:]))
 	}
 	return h
 }
