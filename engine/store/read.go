@@ -120,10 +120,7 @@ func (s *Store) Scan(shard int, x protocol.Index, from protocol.Position, to uin
 		}
 		return damage == nil && visit(&e)
 	})
-	if err == nil {
-		err = damage
-	}
-	return s.explain("scan", err)
+	return s.explain("scan", cmp.Or(err, damage))
 }
 
 // ScanBackward calls visit for the positions in [from, before) of one index of a shard, in
