@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,15 +59,9 @@ var errFenced = fmt.Errorf("another process has opened it since: %w", store.ErrI
 // Open opens the schema of a member, or creates it. While the database cannot be reached, it tries
 // again for as long as Config.RetryTimeout.
 func Open(ctx context.Context, cfg Config) (*Backend, error) {
-	if cfg.Attempt == 0 {
-		cfg.Attempt = 10 * time.Second
-	}
-	if cfg.RetryTimeout == 0 {
-		cfg.RetryTimeout = 30 * time.Second
-	}
-	if cfg.Schema == "" {
-		cfg.Schema = schemaOf(cfg.Owner)
-	}
+	cfg.Attempt = cmp.Or(cfg.Attempt, 10*time.Second)
+	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, 30*time.Second)
+	cfg.Schema = cmp.Or(cfg.Schema, schemaOf(cfg.Owner))
 	if cfg.Lifetime == nil {
 		cfg.Lifetime = context.Background()
 	}
