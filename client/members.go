@@ -222,11 +222,7 @@ func (m *members) askSeeds(ctx context.Context) (refusals int, last error) {
 // fetch long-polls a member for a placement newer than the current one, and adopts it. member may
 // be "" if only the address is known.
 func (m *members) fetch(ctx context.Context, member, addr string) error {
-	var seen calls.Seen
-	if v := m.view.Load(); v != nil {
-		seen = v.seen
-	}
-	return m.fetchAfter(ctx, seen, member, addr)
+	return m.fetchAfter(ctx, m.view.Load().seen, member, addr)
 }
 
 // fetchAfter long-polls the member at addr for a placement newer than the argument seen, and
