@@ -272,9 +272,7 @@ func (l *Load) write(c *api.Client, k int) {
 func (x *row) value(rev int64) []byte {
 	fields := make(map[string]string, len(x.fields)+1)
 	maps.Copy(fields, x.fields)
-	if rev > 0 {
-		fields[revField] = fmt.Sprint(rev)
-	}
+	fields[revField] = fmt.Sprint(rev)
 	b, err := json.Marshal(fields)
 	if err != nil {
 		panic(err) // strings can always be encoded
