@@ -127,9 +127,7 @@ const straggleTimeout = 250 * time.Millisecond
 // statusWithTimeout returns the status of the member at an address, and gives up after half a
 // heartbeat timeout.
 func (c *discovery) statusWithTimeout(ctx context.Context, addr string) (Status, error) {
-	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
-	defer done()
-	return c.statusAt(ctx, addr)
+	return c.statusOfServer(ctx, raft.Server{Address: raft.ServerAddress(addr)}) // without an ID, any member may answer
 }
 
 // statusOfServer requests the status of a member, and fails if another one answers at its address.
