@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/machine"
 	"chainmail/internal/status"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -442,9 +443,7 @@ func (c *Cluster) drain(ctx context.Context, i int) {
 	ctx, done := context.WithTimeout(ctx, drainTimeout)
 	defer done()
 	for open := 1; open > 0; {
-		select {
-		case <-time.After(pollInterval): // a caller may have just got the member from Any
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, pollInterval) { // a caller may have just got the member from Any
 			return
 		}
 		open = 0
@@ -501,9 +500,7 @@ func (c *Cluster) until(what string, f func(ctx context.Context) error) {
 		if why == nil || ctx.Err() == nil { // prefer the real cause to an error from the expired ctx
 			why = err
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, pollInterval) {
 			c.t.Fatalf("chainmailtest: not in %s: %s: %v", c.timing.waitTimeout, what, why)
 		}
 	}
