@@ -35,12 +35,8 @@ func (l *Mutex) Unlock() {
 	if !l.held.Swap(false) {
 		panic("syncx: unlock of a lock that is not held")
 	}
-	if l.waiting.Load() == 0 {
-		return
-	}
-	select {
-	case l.woken() <- struct{}{}:
-	default: // a wake-up is already pending
+	if l.waiting.Load() != 0 {
+		Signal(l.woken())
 	}
 }
 
