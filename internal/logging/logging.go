@@ -120,11 +120,8 @@ func (l logger) IsError() bool { return l.enabled(hclog.Error) }
 func (l logger) ImpliedArgs() []any { return l.args }
 
 func (l logger) With(args ...any) hclog.Logger {
-	var r slog.Record // turns pairs into attributes
-	r.Add(formatArgs(args)...)
-	var attrs []slog.Attr
-	r.Attrs(func(a slog.Attr) bool { attrs = append(attrs, a); return true })
-	return logger{l.to.WithAttrs(attrs), l.name, append(l.args[:len(l.args):len(l.args)], args...)}
+	to := slog.New(l.to).With(formatArgs(args)...).Handler()
+	return logger{to, l.name, append(l.args[:len(l.args):len(l.args)], args...)}
 }
 
 func (l logger) Name() string { return l.name }
