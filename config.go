@@ -248,13 +248,13 @@ func (c *Config) Check() error {
 	case strings.ContainsAny(c.NodeID, "/\x00 \t\n,=") || len(c.NodeID) > 64: // flags take lists of ID=ADDR
 		return bad(`"node_id" is %q; at most 64 bytes without spaces, slashes, commas and equals signs are allowed`,
 			c.NodeID)
-	case c.Weight < 1 || c.Weight > ring.MaxWeight:
+	case c.Weight < 0 || c.Weight > ring.MaxWeight:
 		return bad(`"weight" is %d; 1 to %d are allowed`, c.Weight, ring.MaxWeight)
 	case membership.CheckLimits(c.Transfer) != nil:
 		return bad("%v", membership.CheckLimits(c.Transfer))
 	case c.Replicas < 0 || c.Replicas > ring.MaxReplicas:
 		return bad(`"replicas" is %d; 1 to %d are allowed`, c.Replicas, ring.MaxReplicas)
-	case c.IdempotencyRetention < time.Minute:
+	case c.IdempotencyRetention != 0 && c.IdempotencyRetention < time.Minute:
 		return bad(`"idempotency_retention" is %s; at least 1m is needed, because calls are retried`,
 			c.IdempotencyRetention)
 	case c.Membership.RemoveDownAfter > 0 && c.Membership.RemoveDownAfter < c.Membership.DownAfter:

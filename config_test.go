@@ -22,6 +22,12 @@ func TestAdvertiseTakesIPv6WithOrWithoutBrackets(t *testing.T) {
 	}
 }
 
+func TestCheckAcceptsTheZeroValuesThatHaveDefaults(t *testing.T) {
+	if err := (&chainmail.Config{DataDir: "data"}).Check(); err != nil {
+		t.Errorf("got %v, want no error", err)
+	}
+}
+
 func TestStartKeepsNothingOnlyIfAskedTo(t *testing.T) {
 	for name, x := range map[string]struct {
 		cfg       chainmail.Config
