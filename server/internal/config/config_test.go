@@ -131,6 +131,8 @@ func TestRefused(t *testing.T) {
 		{"origin with a path", "acl {\n origins = [\"https://a/\"]\n}\n", `acl.origins contains "https://a/"`},
 		{"origin without a scheme", "acl {\n origins = [\"a\"]\n}\n", `acl.origins contains "a"`},
 		{"weight", "weight = 65\n", `"weight" is 65`},
+		{"no weight", "weight = 0\n", "must not be 0"},
+		{"no retention", "idempotency_retention = \"0s\"\n", "must not be 0"},
 		{"variable that is not set", "\nzone = env(\"CHAINMAIL_NONE\")\n",
 			`config.hcl:2: Error in function call: Call to function "env" failed: the environment variable CHAINMAIL_NONE is not set`},
 	} {
@@ -203,7 +205,10 @@ func TestPlainTokens(t *testing.T) {
 }
 
 func TestReadDirectory(t *testing.T) {
-	dir := t.TempDir()
+	dir := filepath.Join(t.TempDir(), "app[1]") // not a pattern
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := Read(dir); err == nil || !strings.Contains(err.Error(), "no *.hcl file") {
 		t.Error(err)
 	}

@@ -3,9 +3,9 @@ package config
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/gohcl"
@@ -25,13 +25,13 @@ func Read(path string) (*File, error) {
 	}
 	names := []string{path}
 	if info.IsDir() {
-		if names, err = filepath.Glob(filepath.Join(path, "*.hcl")); err != nil {
-			return nil, err
-		}
+		names, _ = fs.Glob(os.DirFS(path), "*.hcl") // only a bad pattern fails
 		if len(names) == 0 {
 			return nil, fmt.Errorf("read the configuration: %s contains no *.hcl file", path)
 		}
-		slices.Sort(names)
+		for i, name := range names {
+			names[i] = filepath.Join(path, name)
+		}
 	}
 	var files []*hcl.File
 	for _, name := range names {
