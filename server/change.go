@@ -139,6 +139,9 @@ func (f *changeFlags) requestToApply(c *cli, args []string) (admin.ChangeRequest
 	if f.members != nil {
 		return admin.ChangeRequest{}, usage("unexpected argument %q; separate the IDs of --members with commas", args[0])
 	}
+	if len(f.add)+len(f.remove)+len(f.replace)+len(f.replicas) > 0 {
+		return admin.ChangeRequest{}, usage("the plan %q cannot be combined with --add, --remove, --replace or --replicas", args[0])
+	}
 	saved, err := c.readText(args[0])
 	if err != nil {
 		return admin.ChangeRequest{}, err

@@ -25,6 +25,8 @@ func TestReplicasFlag(t *testing.T) {
 		{exitUsage, "--replicas kv=two: write TYPE=N", "change plan --replicas kv=two"},
 		{exitUsage, "--replicas =2: write TYPE=N", "change apply --replicas =2"},
 		{exitUsage, "--add, --remove, --replace, --members or --replicas", "change apply"},
+		{exitUsage, `the plan "plan.json" cannot be combined with`, "change apply plan.json --replicas kv=2"},
+		{exitUsage, `the plan "plan.json" cannot be combined with`, "change apply plan.json --remove m1"},
 		{exitFailed, "the replica count of type kv cannot be 0; 1 to 7 are allowed", "change apply --replicas kv=0"},
 		{exitFailed, "the default replica count cannot be 8; 1 to 7 are allowed", "change plan --replicas 8"},
 		{exitFailed, "the replica count of type kv is already 1", "change apply --replicas kv=1"},
