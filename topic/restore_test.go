@@ -132,6 +132,21 @@ func TestReaderIsToldOfRestore(t *testing.T) {
 	}
 }
 
+func TestPublishAnswersWithTheOffsetAfterAGap(t *testing.T) {
+	log := topic.New[item]("log", topic.Options{Partitions: 1})
+	bubble(t, single(log), func(t *testing.T, c cluster) {
+		publish(t, log, c, 0, 1, 0)
+		save(t, c).restore(t, c, overwrite)
+		records := must(actor.CBOR.Marshal(make([]topic.Record[item], 2)))
+		answer := must(c.Invoke(t.Context(), rpc.Request{Type: "log", Key: "0", Method: "publish", Body: records}))
+		var got uint64
+		wantError(t, actor.CBOR.Unmarshal(answer.Body, &got), nil)
+		if want := must(log.Describe(t.Context(), c)).Partitions[0].Gaps[0].To; got != want {
+			t.Errorf("got the offset %d, want %d", got, want)
+		}
+	})
+}
+
 func TestFollowResumesAfterCursor(t *testing.T) {
 	log := topic.New[item]("log", topic.Options{Partitions: 3})
 	bubble(t, single(log), func(t *testing.T, c cluster) {

@@ -130,10 +130,10 @@ func (d *definition) definePublish(message reflect.Type, decode decoder) {
 			if err != nil {
 				return nil, err
 			}
-			first := p.Head.Next
 			if err := p.append(body, records.len()); err != nil {
 				return nil, err
 			}
+			first := p.Head.Next - uint64(records.len()) // a gap may have come before them
 			return d.typ.Encode(&first)
 		}}, true)
 }
