@@ -27,22 +27,11 @@ const maxInlineFields = 16
 // copy would miss changes.
 func (f *field) isScanned() bool { return !f.isContainer && !f.isComparable }
 
-// detectCache reports whether the state has a field that is not stored, and that may point into the others.
-func (d *Type) detectCache() bool {
-	isInPage := func(f field) bool { return !f.isContainer && f.page.HasCache() }
-	return slices.ContainsFunc(d.plan, isInPage) || hasUnstoredReference(d.State)
-}
-
-// hasUnstoredReference is detectCache for the fields of a state, or of a nested struct that holds containers.
-func hasUnstoredReference(t reflect.Type) bool {
-	for f := range t.Fields() {
-		isGroup := f.Type.Kind() == reflect.Struct && hasContainer(f.Type) && !isOnlyContainer(f.Type)
-		isUnstored := f.Tag.Get("page") == "-" || !f.IsExported()
-		if isUnstored && !codec.IsComparable(f.Type) || isGroup && hasUnstoredReference(f.Type) {
-			return true
-		}
-	}
-	return false
+// isCache reports whether a field is not stored, and may point into the others.
+func isCache(f reflect.StructField) bool {
+	isUnstored := f.Tag.Get("page") == "-" || !f.IsExported()
+	isOfContainer := f.Type == reflect.TypeFor[*Pages]() || f.Anonymous && hasContainer(f.Type)
+	return isUnstored && !isOfContainer && !codec.IsComparable(f.Type)
 }
 
 func (s *state) settleOptions() codec.SettleOptions {

@@ -351,6 +351,39 @@ func TestCacheStillPointsIntoTheState(t *testing.T) {
 	}
 }
 
+func TestCacheBesideEmbeddedContainersStillPointsIntoTheState(t *testing.T) {
+	type item struct {
+		N  int
+		At time.Time // its monotonic reading makes the write rewrite the item
+	}
+	type one struct {
+		actor.Map[int, int]
+		newest *item `page:"-"`
+	}
+	type two struct {
+		actor.Map[int, int]
+		actor.List[int]
+		newest *item `page:"-"`
+	}
+	checkCache(t, func(h *one) **item { return &h.newest }, item{At: time.Now()}, func(x *item) *int { return &x.N })
+	checkCache(t, func(h *two) **item { return &h.newest }, item{At: time.Now()}, func(x *item) *int { return &x.N })
+}
+
+func checkCache[Holder, Item any](t *testing.T, cache func(*Holder) **Item, item Item, number func(*Item) *int) {
+	t.Helper()
+	type state struct {
+		Items  []*Item
+		Holder Holder
+	}
+	x := newOwner(t, actor.Options[state]{}, 2, nil)
+	x.write(func(s *state) {
+		s.Items = append(s.Items, &item)
+		*cache(&s.Holder) = &item
+	})
+	x.write(func(s *state) { *number(*cache(&s.Holder)) = 7 })
+	x.want("7", func(s *state) any { return fmt.Sprint(*number(s.Items[0])) })
+}
+
 func TestOlderProgramKeepsAnnotationsOfUnknownFields(t *testing.T) {
 	type older struct{ N int }
 	type newer struct {

@@ -43,9 +43,7 @@ func (d *Type) makePlan() error {
 	if d.State.Kind() != reflect.Struct {
 		return fmt.Errorf("the state %s is not a struct", d.State)
 	}
-	err := d.addFields(d.State, field{}, map[string]string{})
-	d.hasCache = d.detectCache()
-	return err
+	return d.addFields(d.State, field{}, map[string]string{})
 }
 
 // addFields validates the persisted fields of the struct t, names their pages, and adds them to
@@ -54,6 +52,7 @@ func (d *Type) makePlan() error {
 // that of the struct and a dot. seen maps the page names in use to their fields.
 func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) error {
 	for f := range t.Fields() {
+		d.hasCache = d.hasCache || isCache(f)
 		tag, hasTag := f.Tag.Lookup("page")
 		if tag == "-" { // the application does not want it stored
 			continue
@@ -91,6 +90,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 			x.isContainer = true
 			x.isLog = layoutOf(c) == logLayout
 			x.elem = elemOf(c.types())
+			d.hasCache = d.hasCache || slices.ContainsFunc(reflect.VisibleFields(f.Type), isCache)
 			pageType = x.elem
 		} else if f.Type.Kind() == reflect.Struct && hasContainer(f.Type) {
 			d.groups = append(d.groups, x.name)
@@ -109,6 +109,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 					f.Name, t, why)
 			}
 			x.page = codec.PageOf(d.Codec, pageType)
+			d.hasCache = d.hasCache || !x.isContainer && x.page.HasCache()
 			if !x.isLog { // its entries are never written again
 				x.merger = codec.MergerOf(d.Codec, pageType)
 			}
