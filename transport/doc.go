@@ -130,7 +130,7 @@
 //
 // On a heartbeat connection, the dialer sends a ping every 200 ms, unless the previous ping is
 // still unanswered. It may also send one-way frames between pings. The listener answers each ping
-// with a pong. The payload of all these frames is the result of [HeartbeatHandler.Tell] (at most
+// with a pong. The payload of all these frames is the result of [HeartbeatHandler.Payload] (at most
 // 64 KiB). In other classes, pongs have no payload, and that of pings is ignored.
 //
 // Except on raft and heartbeat connections, the dialer pings every 15 seconds and the listener
