@@ -136,7 +136,9 @@ func TestPublishAnswersWithTheOffsetAfterAGap(t *testing.T) {
 	log := topic.New[item]("log", topic.Options{Partitions: 1})
 	bubble(t, single(log), func(t *testing.T, c cluster) {
 		publish(t, log, c, 0, 1, 0)
-		save(t, c).restore(t, c, overwrite)
+		b := save(t, c)
+		publish(t, log, c, 1, 1, 0)
+		b.restore(t, c, overwrite)
 		records := must(actor.CBOR.Marshal(make([]topic.Record[item], 2)))
 		answer := must(c.Invoke(t.Context(), rpc.Request{Type: "log", Key: "0", Method: "publish", Body: records}))
 		var got uint64
