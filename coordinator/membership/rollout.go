@@ -240,8 +240,11 @@ func (p *Placement) neededProgram(typ, stopping string) (string, bool) {
 		m, _ := p.Member(id)
 		return id == stopping || !isRunning(m) || m.Refilling
 	})
+	isChecked := map[string]bool{}
 	for set := range p.ReplicaSets(max(p.Count(typ), 1)) { // a pinned key has one replica
-		isIrrelevant := stopping != "" && !slices.Contains(set, stopping)
+		name := strings.Join(set, "/") // many arcs have the same set, and each command of a rollout comes here
+		isIrrelevant := isChecked[name] || stopping != "" && !slices.Contains(set, stopping)
+		isChecked[name] = true
 		// Without a majority, the keys of a set are unavailable under any definition.
 		if isIrrelevant || !HasMajority(set, isAway) || p.hasOwner(typ, set, isAway) {
 			continue
