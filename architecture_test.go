@@ -380,6 +380,9 @@ func TestLogsHashKeys(t *testing.T) {
 	call := regexp.MustCompile(`\.(?:Trace|Debug|Info|Warn|Error)\("[^\n]*"key", ([^\n,]+)`)
 	found := 0
 	err := filepath.WalkDir(".", func(path string, _ os.DirEntry, err error) error {
+		if path == "bin" { // make nightly installs another version of Go there
+			return filepath.SkipDir
+		}
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
