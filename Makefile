@@ -14,8 +14,6 @@ VERSION := $(shell sed -n 's/^const Version = "\(.*\)"$$/\1/p' server/version.go
 COMMIT = $(shell test -e .git && git describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
 STAMP = -X $(shell $(GO) list -m)/server.linkedCommit=$(COMMIT)
 RANDOM_START := $(shell date +%s)000
-# make nightly installs another version of Go in bin.
-SOURCES := $(filter-out ./bin/,$(wildcard ./*/ ./*.go)) .ci
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
 # All targets use these build flags, and so do the go commands that tests start. So each package is
@@ -101,8 +99,8 @@ test-gate:
 	$(MAKE) test TIER= PROCESSORS='-cpu 1' RUN_FLAGS="-count=1 -exec \"'$(CURDIR)/.ci/timed'\""
 	@printf 'user\tsystem\telapsed\tseconds of the slowest packages\n' && sort -rn bin/cpu.log | sed -n 1,20p
 
-format:
-	@unformatted=$$(gofmt -l $(SOURCES)); test -z "$$unformatted" || { echo "run gofmt -w" $$unformatted; exit 1; }
+format: # make nightly installs another version of Go in bin
+	@unformatted=$$(gofmt -l .ci $(filter-out bin/,$(wildcard */ *.go))); test -z "$$unformatted" || { echo "run gofmt -w" $$unformatted; exit 1; }
 
 vet: format ## format, and vet the modules that make test runs
 	$(GO) vet ./...
@@ -110,7 +108,7 @@ vet: format ## format, and vet the modules that make test runs
 	cd server/tracing && $(GO) vet ./...
 
 lint: format ## vet, staticcheck and other checks on the code of every module that has changed since the last release
-	! grep -rn --include=\*.go --exclude-dir=testenv --exclude-dir=bench --exclude-dir=tickets --exclude-dir=chat "synctest.Test(" $(SOURCES) # use testenv.VirtualTime
+	! grep -rn --include=\*.go --exclude-dir=bin --exclude-dir=testenv --exclude-dir=bench --exclude-dir=tickets --exclude-dir=chat "synctest.Test(" . # use testenv.VirtualTime
 	.ci/lint
 
 vet-macos: ## vet for darwin/arm64, which compiles everything again
@@ -190,7 +188,7 @@ model-all: model ## the same, and then the largest searches
 # Go's fuzzer sometimes reports the end of -fuzztime as a failure, with a bare "context deadline exceeded".
 # What a target reports always begins with a file and a line.
 fuzz: ## every fuzz target for FUZZTIME
-	@failed=0; for found in $$(grep -ro --include='*_test.go' '^func Fuzz[A-Za-z0-9_]*' $(SOURCES) | sed 's/func //'); do \
+	@failed=0; for found in $$(grep -ro --include='*_test.go' --exclude-dir=bin '^func Fuzz[A-Za-z0-9_]*' . | sed 's/func //'); do \
 		echo "$$found"; \
 		out=$$($(GO) test -vet=off -run '^$$' -fuzz "^$${found#*:}\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 20x "$$(dirname "$${found%:*}")" 2>&1) || \
 			echo "$$out" | grep -qx '    context deadline exceeded' || failed=1; \
