@@ -86,6 +86,9 @@ func TestNamesOfDrawnStructsAreThoseOfTheEncoders(t *testing.T) {
 			withDuplicates++
 			continue
 		}
+		if hasEmptyStruct(v.Type()) { // nor this one, in which omitempty drops that field
+			continue
+		}
 		b, err := cbor.Marshal(v.Interface())
 		if err != nil || cbor.Unmarshal(b, &fromCBOR) != nil {
 			t.Fatalf("%s: got %x, %v", v.Type(), b, err)
@@ -97,6 +100,15 @@ func TestNamesOfDrawnStructsAreThoseOfTheEncoders(t *testing.T) {
 	if withDuplicates < 50 || withDuplicates > 500 {
 		t.Errorf("got %d types with a duplicate name, want 50 to 500", withDuplicates)
 	}
+}
+
+// hasEmptyStruct reports whether CBOR encodes nothing of some struct in t.
+func hasEmptyStruct(t reflect.Type) bool {
+	if t = Deref(t); t.Kind() != reflect.Struct {
+		return false
+	}
+	fields := CBOREncoder.StructOf(t).Fields
+	return len(fields) == 0 || slices.ContainsFunc(fields, func(f Field) bool { return hasEmptyStruct(f.Type) })
 }
 
 func TestQuotedPointerMayBeNull(t *testing.T) {
