@@ -623,7 +623,7 @@ func TestEraseReachesRecordsOfVersion1(t *testing.T) {
 
 // All erasures wait in one partition, whose owner dies meanwhile.
 func TestMassErasure(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessSoak(t)
 	withPeople(t, chainmailtest.Options{Latency: time.Millisecond}, func(s *people) {
 		const keys, callers = 2500, 50
 		forAll := func(f func(key string)) {

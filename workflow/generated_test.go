@@ -40,7 +40,7 @@ var (
 //
 // A seed fixes the scenario, but not the order of goroutines.
 func TestGeneratedPrograms(t *testing.T) {
-	for i := range cmp.Or(*seedCount, testenv.ByTier(5, 25, testenv.Size(200, 2000))) {
+	for i := range cmp.Or(*seedCount, testenv.ByTier(5, 25, testenv.Size(50, 2000))) {
 		seed := *firstSeed + i
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			testenv.VirtualTime(t, func(t *testing.T) { newScenario(t, seed).run() })

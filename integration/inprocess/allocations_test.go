@@ -32,7 +32,7 @@ func TestAllocations(t *testing.T) {
 		})
 	})
 	t.Run("TCP", func(t *testing.T) {
-		testenv.SkipUnlessNightly(t) // it depends on real time: a call that takes longer sends more messages
+		testenv.SkipUnlessRealTime(t) // a call that takes longer sends more messages
 		three := loopbackCluster(t, 3, func(c *chainmail.Config) { c.Types = types })
 		check(t, "another member", three[0], keyOf(t, three[0], "point", three[1].ID()), 30, 90)
 	})

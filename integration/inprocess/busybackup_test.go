@@ -133,7 +133,7 @@ func (s *busySeries) expect(name string, full, percent backupCost) {
 }
 
 func TestBackupOfBusyKeyCostsWhatHasChanged(t *testing.T) {
-	outcomes := testenv.ByTier(4000, 4000, 30_000)
+	outcomes := testenv.Size(4000, 30_000)
 	for _, members := range testenv.ByTier([]int{1}, []int{1}, []int{1, 3}) {
 		testenv.VirtualTime(t, func(t *testing.T) {
 			s := newBusySeries(t, chainmailtest.Options{Members: members, Replicas: members, Durable: testenv.Nightly}, 0)
@@ -152,7 +152,7 @@ func TestBackupOfBusyKeyCostsWhatHasChanged(t *testing.T) {
 
 // In each interval, 1% of the outcomes of each key are new, and 1% expire.
 func TestBackupOfStreamCostsWhatHasChanged(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessSoak(t)
 	const intervals, perInterval, interval = 100, 100, 2 * time.Second
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := newBusySeries(t, chainmailtest.Options{}, intervals*interval)

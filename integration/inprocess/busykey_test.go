@@ -69,7 +69,7 @@ func TestRestartCostsWhatWasMissed(t *testing.T) {
 	testenv.SkipIfRace(t)
 	const missed, maxBytesPerCall = 200, 3 << 10
 	cases := []busyKeys{{members: 3, keys: 1, calls: 4000}}
-	if testenv.Nightly {
+	if testenv.Soak {
 		cases = []busyKeys{{members: 3, keys: 1, calls: 30_000}, {members: 5, keys: 4, calls: 12_000}}
 	}
 	for _, b := range cases {
@@ -107,7 +107,7 @@ func TestRestartCostsWhatWasMissed(t *testing.T) {
 
 // If the records of a busy key moved in the switch stage, that would take a round trip for every 30 of them.
 func TestBusyKeyMovesInBulk(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessSoak(t)
 	const maxSwitchTime = time.Second
 	for _, b := range []busyKeys{
 		{members: 3, keys: 1, calls: 30_000},

@@ -16,7 +16,7 @@ import (
 // TestChurnLeavesNothing lets members come and go, and writes, reads and deletes keys. Some minutes
 // later no copies and no activations may be left, and the number of goroutines may not grow.
 func TestChurnLeavesNothing(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessSoak(t)
 	testenv.SkipIfRace(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 3})

@@ -63,7 +63,7 @@ func TestCrashAtEachWriteOfFirstStart(t *testing.T) {
 		{name: "manual all", founders: abc, victim: "b", isManual: true, takesAll: true},
 	}
 	kinds := []string{"raft", "store"}[:testenv.ByTier(1, 1, 2)]
-	for _, s := range all[:testenv.ByTier(1, 2, len(all))] {
+	for _, s := range all[:testenv.ByTier(1, 2, testenv.Size(2, len(all)))] {
 		t.Run(s.name, func(t *testing.T) {
 			for _, kind := range kinds {
 				for n := 1; s.run(t, crashPoint{kind, n}).hasCrashed; n++ {

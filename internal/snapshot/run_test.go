@@ -211,7 +211,7 @@ func (m *busyModel) check(want []Key) {
 func TestChainOfRuns(t *testing.T) {
 	actors := crowdedNames()[:8]
 	seed := testenv.Seed(t)
-	for i := range uint64(testenv.ByTier(2, 6, 60)) {
+	for i := range uint64(testenv.ByTier(2, 6, testenv.Size(12, 60))) {
 		m := newBusyModel(t, seed+i)
 		m.isFlaky = true
 		m.pageKeys = 4 << m.rand.IntN(6)
@@ -255,7 +255,7 @@ func TestChainOfRuns(t *testing.T) {
 // In each interval, 1% of the records are new, and 1% expire. The batches are so small that parts have many.
 func TestStreamOfRecordsCostsWhatHasChanged(t *testing.T) {
 	const intervals, batchesPerInterval = 100, 8
-	perBatch := testenv.ByTier(2, 4, 12)
+	perBatch := testenv.ByTier(2, 4, testenv.Size(4, 12))
 	total, batch := intervals*batchesPerInterval*perBatch, uint64(0)
 	m := newBusyModel(t, testenv.Seed(t))
 	advance := func() {
@@ -274,7 +274,7 @@ func TestStreamOfRecordsCostsWhatHasChanged(t *testing.T) {
 	if got := m.save("nothing"); got.End.Keys != 0 || m.read != 0 || got.Bytes > 1000 {
 		t.Errorf("got %d keys in %d bytes from %d records, want none", got.End.Keys, got.Bytes, m.read)
 	}
-	for i := range testenv.ByTier(2, 4, 120) {
+	for i := range testenv.ByTier(2, 4, testenv.Size(12, 120)) {
 		advance()
 		if got := m.save(fmt.Sprint(i)).End.Keys; got > total*4/100 || m.sent != got || m.read != total {
 			t.Errorf("file %d: got %d records of %d sent and %d read, want at most 4%% of %d, each read once", i, got, m.sent, m.read, total)

@@ -427,7 +427,7 @@ func (d *smallDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 func TestReserveIsEnough(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	capacities := []int64{24 << 20}
-	if testenv.Nightly {
+	if testenv.Soak {
 		capacities = append(capacities, 64<<20, 512<<20)
 	}
 	for _, capacity := range capacities {

@@ -16,7 +16,7 @@ var crowds = flag.Uint64("crowds", 0, "how many seeds TestCrowds runs; 0: as the
 func TestCrowds(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const seedsForAllKinds = 60
-	count := max(*crowds, testenv.ByTier[uint64](0, 3, seedsForAllKinds))
+	count := max(*crowds, testenv.ByTier[uint64](0, 3, testenv.Size[uint64](10, seedsForAllKinds)))
 	counts := map[string]int{}
 	upgraded := 0
 	for seed := *start; seed < *start+count; seed++ {

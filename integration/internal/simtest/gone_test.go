@@ -12,7 +12,7 @@ import (
 // serving their keys.
 func TestGone(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	died, runs := 0, 150
+	died, runs := 0, testenv.Size(30, 150)
 	for seed := uint64(1); seed <= uint64(runs); seed++ {
 		o, err := Draw(seed).Without("all")
 		if err != nil {

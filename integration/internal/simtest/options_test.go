@@ -31,7 +31,7 @@ func TestWithout(t *testing.T) {
 // TestShrink gives Shrink a violation that needs no fault. Shrink must then turn off kinds of
 // trouble, and the reduced run must still fail.
 func TestShrink(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessSoak(t)
 	var o Options
 	for seed := uint64(1); ; seed++ {
 		if seed > 100 {

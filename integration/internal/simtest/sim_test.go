@@ -126,7 +126,7 @@ func (y *tally) kinds(t *testing.T, what string, names []string, counts map[stri
 // TestSim runs seeds, several at a time. For a failure it prints the seed, its options, the end of
 // the trace and the command that runs it again.
 func TestSim(t *testing.T) {
-	count := cmp.Or(*seeds, testenv.ByTier(10, 25, manySeeds))
+	count := cmp.Or(*seeds, testenv.ByTier(10, 25, testenv.Size(25, manySeeds)))
 	y := &tally{next: *start, end: *start + uint64(count), faults: map[string]int{}, reach: map[string]int{}, bad: map[uint64]string{}}
 	if *one != 0 {
 		y.next, y.end = *one, *one+1
@@ -207,7 +207,7 @@ func failure(s *Sim, o Options) string {
 // TestSimDeterministic runs each seed twice and checks that both traces are the same, line by line.
 func TestSimDeterministic(t *testing.T) {
 	testenv.SkipIfShort(t)
-	last := testenv.ByTier[uint64](0, 3, 50)
+	last := testenv.ByTier[uint64](0, 3, testenv.Size[uint64](3, 50))
 	for seed := uint64(1); seed <= last; seed++ {
 		a, b := New(Draw(seed)), New(Draw(seed))
 		a.Run()

@@ -12,7 +12,7 @@ import (
 func TestSwaps(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const seedsForAllKinds = 150
-	last := testenv.ByTier[uint64](0, 4, seedsForAllKinds)
+	last := testenv.ByTier[uint64](0, 4, testenv.Size[uint64](15, seedsForAllKinds))
 	counts := map[string]int{}
 	for seed := uint64(1); seed <= last; seed++ {
 		o := Draw(seed)

@@ -25,7 +25,7 @@ var upgrades = flag.Uint64("upgrades", 8, "how many seeds TestUpgrades runs")
 // TestUpgrades runs the core of each release beside this one. Members begin with the older build,
 // and each restart draws one of the two, until the cluster version has risen.
 func TestUpgrades(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessSoak(t)
 	if older.build == nil {
 		for _, release := range process.Releases {
 			t.Run(release.Version, func(t *testing.T) { rerunWithRelease(t, release) })

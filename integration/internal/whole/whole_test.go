@@ -32,7 +32,7 @@ const (
 
 // fixedSeeds draw a rollout, other indexes, a declared loss, removals, faults of disks, and low limits
 // with and without workers. Seed 108 has a suspension and a replaced program. They make few calls; a seed
-// with many takes ten times as long. The gate runs the first two.
+// with many takes ten times as long. The gate runs the first two, and make soak all.
 // In 12012, the cluster time goes back before a restore. In 12091, a disk hangs while an index is built.
 var fixedSeeds = []uint64{19, ingestingSeed, 1, 70, 104, 108, 12012, 12091}
 
@@ -61,7 +61,7 @@ func TestWhole(t *testing.T) {
 		})
 	}
 	if *seeds == 0 {
-		for _, seed := range fixedSeeds[:testenv.ByTier(0, 2, len(fixedSeeds))] {
+		for _, seed := range fixedSeeds[:testenv.ByTier(0, 2, testenv.Size(2, len(fixedSeeds)))] {
 			run(seed)
 		}
 	}
