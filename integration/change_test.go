@@ -48,7 +48,7 @@ func (c *cluster) withoutErrors(f func()) {
 
 // TestTripleAndReplaceAll adds 12 members to 6 in one change, and then removes all but 6 of the new ones.
 func TestTripleAndReplaceAll(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessSoak(t)
 	c := startCluster(t, 6, process.Settings{})
 	c.importRows(manyRows)
 	c.startLoad()

@@ -22,7 +22,7 @@ import (
 
 // TestChartAsManifests renders the chart without access to the cluster, and applies it without Helm.
 func TestChartAsManifests(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessSoak(t)
 	r := newRelease(t)
 	const values = "image=shop,command=shop,publicPort=8080,zoneLabel=" + zoneLabel
 	const scaled = values + ",existingSecret=chainmail,replicas="

@@ -35,7 +35,7 @@ var upgradeSteps = map[string]string{
 // they run from their working directory, which has the present code.
 func TestDocumentsOfReleases(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	for _, r := range process.Releases {
+	for _, r := range testenv.Sample(t, process.Releases) {
 		t.Run(r.Version, func(t *testing.T) {
 			release, mixed := t.TempDir(), copyOfSource(t)
 			mustRun(t, mixed, `rm -r examples/*/; find . -name '*.md' -delete -o -name '*_test.go' -delete`)

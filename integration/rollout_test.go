@@ -22,13 +22,13 @@ import (
 	"chainmail/rpc"
 )
 
-// Five members with 100,000 users get a new schema version, one after the other and without any
+// Five members with many users get a new schema version, one after the other and without any
 // command. No sign-up and no lookup fails, also while the idle keys are converted. The test does not
 // run in parallel, because its calls must succeed within the default timeout.
 func TestSchemaRollout(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	c := startActorCluster(t, 5, process.Settings{Store: chainmail.StorePebble})
-	verify := startSignUps(t, c.clientOf(c.endpoints()...), 100_000)
+	verify := startSignUps(t, c.clientOf(c.endpoints()...), testenv.Size(5000, 100_000))
 	t.Setenv(types.LaterSchemaVariable, "on")
 	for _, m := range c.members {
 		c.must(m.Signal(syscall.SIGTERM))

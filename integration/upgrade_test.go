@@ -27,7 +27,7 @@ func TestUpgrade(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	newest := upgrade.Supported().Newest
-	for _, release := range process.Releases {
+	for _, release := range testenv.Sample(t, process.Releases) {
 		t.Run(release.Version, func(t *testing.T) {
 			source := t.TempDir()
 			if err := release.CheckOutWith(source, "..", memberProgram+"/caller"); err != nil {

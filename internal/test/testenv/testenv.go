@@ -2,6 +2,7 @@ package testenv
 
 import (
 	"cmp"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"strconv"
@@ -83,6 +84,12 @@ func Size[T any](nightly, soak T) T {
 		return soak
 	}
 	return nightly
+}
+
+// Sample returns all cases in the soak tier, and otherwise one that the seed draws. Use it if each takes minutes.
+func Sample[T any](t testing.TB, cases []T) []T {
+	i := rand.New(rand.NewPCG(Seed(t), 0)).IntN(len(cases))
+	return Size(cases[i:i+1], cases)
 }
 
 // Seed returns the seed for a random test, and logs it. It is 1, unless the environment variable

@@ -9,10 +9,8 @@ import (
 // TestChangeWaits checks that no call fails or waits long during a planned event.
 func TestChangeWaits(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	first := int(testenv.Seed(t) % uint64(len(Settings)))
-	for i, e := range Events {
-		// At night, each event gets one setting, and the seed rotates them.
-		for _, s := range testenv.Size([]Setting{Settings[(first+i)%len(Settings)]}, Settings) {
+	for _, s := range testenv.Sample(t, Settings) {
+		for _, e := range Events {
 			t.Run(s.Name+"/"+e.Name, func(t *testing.T) { checkWaits(t, s, e) })
 		}
 	}
