@@ -60,6 +60,7 @@ func (c *cluster) runFaults(network *netns, newer string, step func(), whileDead
 		c.must(m.Start())
 	}
 	c.awaitReady(c.members...)
+	c.binary = newer
 	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(1)), Remove: []string{c.members[2].ID}}))
 }
 

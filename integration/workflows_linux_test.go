@@ -34,7 +34,8 @@ func externalSteps(t *testing.T, members ...*process.Member) (all [][]string) {
 // and the replacement of a member. Each call takes effect once, and each external step keeps its ID.
 func TestWorkflowsEndUnderFaults(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	const runs, callers = 10_000, 128
+	const callers = 128
+	runs := testenv.Size[int64](2000, 10_000)
 	older, err := ownBinary()
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,6 @@ import (
 )
 
 func main() {
-	types.IsLater = true
+	types.OrderVersion = 1
 	server.Main(types.All()...)
 }

@@ -12,8 +12,8 @@ import (
 	"chainmail/workflow"
 )
 
-// IsLater makes the workflow order that of a later program, which adds, removes and reorders steps.
-var IsLater bool
+// OrderVersion is the version of the workflow order. Version 1 adds, removes and reorders steps.
+var OrderVersion int
 
 // Book is the state of a key of type book: the calls of the order with the same key, in the order of their effects.
 type Book struct{ Text string }
@@ -40,9 +40,9 @@ func logged(ctx workflow.Context, name string, blocks bool) error {
 }
 
 // An order enters "a" and "b". If its input is true, it then fails, and its compensations enter "B" and "A".
-var orders = workflow.New("order", func(ctx workflow.Context, fails bool) (none actor.None, err error) {
+func order(ctx workflow.Context, fails bool) (none actor.None, err error) {
 	steps := []string{"a", "old", "pay", "sleep", "b"}
-	if IsLater {
+	if workflow.Version(ctx) >= 1 {
 		steps = []string{"new", "a", "sleep", "b", "pay"}
 	}
 	for i := 0; i < len(steps) && err == nil; i++ {
@@ -60,7 +60,7 @@ var orders = workflow.New("order", func(ctx workflow.Context, fails bool) (none 
 		err = errors.New("as planned")
 	}
 	return none, err
-}, workflow.Options{})
+}
 
 // A stall never gets beyond its first step.
 var stalls = workflow.New("stall", func(ctx workflow.Context, _ actor.None) (actor.None, error) {

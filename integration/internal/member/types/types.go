@@ -11,10 +11,12 @@ import (
 	"chainmail/actor/cron"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
+	"chainmail/workflow"
 )
 
 // All returns the types of this package, and the optional built-in ones.
 func All() []actor.Registered {
+	orders := workflow.New("order", order, workflow.Options{Version: OrderVersion})
 	return []actor.Registered{lock.Type, queue.Type, ledgers, readers, accounts, cron.Type, books, orders, stalls, users()}
 }
 
