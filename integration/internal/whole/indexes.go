@@ -172,7 +172,7 @@ func (w *worker) restoreIndexed(n *chainmail.Node) {
 	_ = actor.CBOR.Unmarshal(log.saved["Name"], &log.restoredName) // each saved state has one
 	w.f.restored.Store(w.key, true)
 	w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
-		return restoreKey(ctx, n, raw.SavedKey{Type: typ.Name(), Key: w.key, Pages: log.saved}, true)
+		return w.f.restoreKey(ctx, n, raw.SavedKey{Type: typ.Name(), Key: w.key, Pages: log.saved}, true)
 	})
 	ctx, done := context.WithTimeout(context.Background(), time.Second)
 	defer done()

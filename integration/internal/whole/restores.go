@@ -154,9 +154,12 @@ func (w *world) save(types ...string) ([]raw.SavedKey, error) {
 }
 
 // restoreKey makes one attempt to restore a key without a log. Each failure counts as an unknown outcome.
-func restoreKey(ctx context.Context, n *chainmail.Node, k raw.SavedKey, overwrite bool) error {
+func (w *world) restoreKey(ctx context.Context, n *chainmail.Node, k raw.SavedKey, overwrite bool) error {
 	o := restore.Options{Type: k.Type, Key: k.Key, Overwrite: overwrite}
-	if _, err := restoretest.Run(ctx, n, []raw.SavedKey{k}, o); err != nil {
+	if result, err := restoretest.Run(ctx, n, []raw.SavedKey{k}, o); err != nil {
+		if result.Pause != nil {
+			w.hasAbandonedPause.Store(true)
+		}
 		return errors.New(err.Error()) // the member may be stopping
 	}
 	return nil

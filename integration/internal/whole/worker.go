@@ -293,7 +293,7 @@ func (w *worker) restore(n *chainmail.Node) {
 	}
 	restore := func() error {
 		return w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
-			return restoreKey(ctx, n, raw.SavedKey{Type: typ, Key: w.key, Pages: saved.pages}, overwrite)
+			return w.f.restoreKey(ctx, n, raw.SavedKey{Type: typ, Key: w.key, Pages: saved.pages}, overwrite)
 		})
 	}
 	if typ != versionedType {

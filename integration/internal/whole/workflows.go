@@ -189,7 +189,7 @@ func (w *worker) driveSaga(n *chainmail.Node) {
 		}
 		if t.saved != nil {
 			t.isRestored = true
-			return restoreKey(ctx, n, raw.SavedKey{Type: "saga", Key: t.id, Pages: t.saved}, true)
+			return w.f.restoreKey(ctx, n, raw.SavedKey{Type: "saga", Key: t.id, Pages: t.saved}, true)
 		} else if page, _ := internalmember.Of(n).List(ctx,
 			raw.ListQuery{Type: "saga", Prefix: t.id, Backup: true}); len(page.Items) > 0 {
 			t.saved = page.Items[0].Pages
@@ -225,7 +225,8 @@ func (w *worker) checkSaga(t *startedSaga) {
 		}
 		mayPause := hasGoneBack || h.Version > 0 && w.f.rollouts.anySince(t.began.rollouts)
 		if time.Now().After(end) || h.Status == workflow.Paused && !mayPause {
-			w.f.found.add("workflow", "saga %s does not end: %+v, %v", t.id, h.Info, err)
+			w.f.found.add("workflow", "saga %s does not end: %+v, %v; restored: %t; delivery: %+v",
+				t.id, h.Info, err, t.isRestored, w.f.placement().Delivery)
 			return
 		}
 		if mayPause {

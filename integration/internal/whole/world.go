@@ -57,6 +57,9 @@ type world struct {
 	// suspended is the member whose clock has missed suspendTime, or -1. It is nil before the step Suspend.
 	suspended atomic.Pointer[int]
 
+	// hasAbandonedPause is set if the restore of a key was interrupted. That key stays paused until an operator acts.
+	hasAbandonedPause atomic.Bool
+
 	mu             sync.Mutex
 	members        []*member
 	links          linkStates
