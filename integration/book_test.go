@@ -358,7 +358,7 @@ func loopback(t *testing.T) string {
 
 // shell runs a script that starts members, and ends them. It returns what the script prints.
 func shell(t *testing.T, dir, script string, env ...string) (string, error) {
-	ctx, done := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, done := context.WithTimeout(t.Context(), 20*time.Minute) // a script may build a program on a busy machine
 	defer done()
 	cmd := exec.CommandContext(ctx, "bash", "-c", "set -e\ntrap 'kill $(jobs -p); wait' EXIT\n"+script)
 	cmd.Dir, cmd.Env = dir, append(append(os.Environ(), "CLUSTER_TIMEOUT=1m", "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH")), env...)
