@@ -29,9 +29,9 @@ func (f *field) isScanned() bool { return !f.isContainer && !f.isComparable }
 
 // isCache reports whether a field is not stored, and may point into the others.
 func isCache(f reflect.StructField) bool {
-	isUnstored := f.Tag.Get("page") == "-" || !f.IsExported()
 	isOfContainer := f.Type == reflect.TypeFor[*Pages]() || f.Anonymous && hasContainer(f.Type)
-	return isUnstored && !isOfContainer && !codec.IsComparable(f.Type)
+	isUnstored := f.Tag.Get("page") == "-" || !f.IsExported() && !isOfContainer
+	return isUnstored && !codec.IsComparable(f.Type)
 }
 
 func (s *state) settleOptions() codec.SettleOptions {

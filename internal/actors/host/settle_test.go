@@ -365,6 +365,11 @@ func TestCacheBesideEmbeddedContainersStillPointsIntoTheState(t *testing.T) {
 		actor.List[int]
 		newest *item `page:"-"`
 	}
+	type unstored struct {
+		N   int
+		two `page:"-"`
+	}
+	checkCache(t, func(h *unstored) **item { return &h.newest }, item{At: time.Now()}, func(x *item) *int { return &x.N })
 	checkCache(t, func(h *one) **item { return &h.newest }, item{At: time.Now()}, func(x *item) *int { return &x.N })
 	checkCache(t, func(h *two) **item { return &h.newest }, item{At: time.Now()}, func(x *item) *int { return &x.N })
 }
