@@ -85,7 +85,7 @@ ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the
 integration: ## clusters of real processes that change and fail under load; names each scenario
 	@.ci/scenarios $(GOTEST) -tags integration ./integration
 
-nightly: ## an hour: tests at full size, other programs, random seeds; STEPS and SEED repeat a part
+nightly: ## an hour: larger tests, other programs, random seeds; STEPS and SEED repeat a part
 soak: ## weekly, for many hours: planted bugs, mutants, the model, and all tests at their largest
 nightly soak:
 	@CHAINMAIL_SEED=$(or $(SEED),$(RANDOM_START)) DURATION=$(DURATION) MAKE="$(MAKE)" .ci/steps $@ $(STEPS)
@@ -134,7 +134,7 @@ race-all: ## the gate's tests with the race detector, without real processes and
 
 packages integration-all realtime: TIER = -tags nightly
 integration-all: TIMEOUT = 85m
-packages: ## all tests without real processes at full size, with PostgreSQL, Python and a browser
+packages: ## the larger tests without real processes, with PostgreSQL, Python and a browser
 	$(GOTEST) $(TIER) $(SLOWEST) ./integration/internal/stored $$($(GO) list ./... | grep -v /integration)
 	cd bench && $(GOTEST) $(TIER) ./...
 

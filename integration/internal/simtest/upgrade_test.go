@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"strings"
 	"testing"
 
 	"chainmail/internal/process"
@@ -52,11 +53,11 @@ func TestUpgrades(t *testing.T) {
 
 // rerunWithRelease runs TestUpgrades in a test binary that also has the core of a release.
 func rerunWithRelease(t *testing.T, release process.Release) {
-	out, err := exec.Command("go", "test", "-tags=nightly", "-overlay", withOlder(t, release), "-vet=off", "-count=1",
+	out, err := exec.Command("go", "test", "-tags=soak", "-overlay", withOlder(t, release), "-vet=off", "-count=1",
 		"-timeout=0", "-v", "-run", "^TestUpgrades$", ".", "-upgrades", fmt.Sprint(*upgrades)).CombinedOutput()
 	t.Logf("%s", out)
-	if err != nil {
-		t.Fatal(err)
+	if err != nil || !strings.Contains(string(out), "--- PASS: TestUpgrades ") {
+		t.Fatalf("got %v or a skipped test, want it to pass", err)
 	}
 }
 
