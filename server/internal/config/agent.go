@@ -130,8 +130,10 @@ func (f *File) check(a Agent) error {
 		return fmt.Errorf("ports.http is %d and ports.cluster %d; 0 to 65535 are allowed", f.Ports.HTTP, f.Ports.Cluster)
 	case f.Ports.HTTP != 0 && f.Ports.HTTP == f.Ports.Cluster:
 		return fmt.Errorf("ports.http and ports.cluster are both %d; they must differ", f.Ports.HTTP)
-	case f.Weight == 0 || a.Node.IdempotencyRetention == 0: // Config would take it for the default
-		return errors.New(`"weight" and "idempotency_retention" must not be 0; leave them out to get the defaults`)
+	case f.Weight == 0: // Config takes 0 for the default, here and in the next case
+		return fmt.Errorf(`"weight" is 0; 1 to %d are allowed`, ring.MaxWeight)
+	case a.Node.IdempotencyRetention == 0:
+		return errors.New(`"idempotency_retention" is 0; at least 1m is needed, because calls are retried`)
 	case f.Ring.Replicas < 1:
 		return fmt.Errorf("ring.replicas is %d; 1 to %d are allowed", f.Ring.Replicas, ring.MaxReplicas)
 	case f.Membership.MaxVoters < 1:

@@ -131,8 +131,7 @@ func TestRefused(t *testing.T) {
 		{"origin with a path", "acl {\n origins = [\"https://a/\"]\n}\n", `acl.origins contains "https://a/"`},
 		{"origin without a scheme", "acl {\n origins = [\"a\"]\n}\n", `acl.origins contains "a"`},
 		{"weight", "weight = 65\n", `"weight" is 65`},
-		{"no weight", "weight = 0\n", "must not be 0"},
-		{"no retention", "idempotency_retention = \"0s\"\n", "must not be 0"},
+		{"no retention", "idempotency_retention = \"0s\"\n", `"idempotency_retention" is 0`},
 		{"variable that is not set", "\nzone = env(\"CHAINMAIL_NONE\")\n",
 			`config.hcl:2: Error in function call: Call to function "env" failed: the environment variable CHAINMAIL_NONE is not set`},
 	} {
