@@ -106,7 +106,8 @@ func (w *world) runFeatures() bool {
 	if !healthy {
 		return false
 	}
-	if w.lostSince(phase{}) || w.hasAbandonedPause.Load() { // a recovery may have lost the end of a restore
+	w.endLeftPauses()
+	if w.lostSince(phase{}) { // a recovery may have lost the end of a restore
 		w.retry("resume delivery", healTimeout, w.newest().Admin().Messages().Resume)
 	}
 	for _, x := range workers {

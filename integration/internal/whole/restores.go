@@ -158,11 +158,23 @@ func (w *world) restoreKey(ctx context.Context, n *chainmail.Node, k raw.SavedKe
 	o := restore.Options{Type: k.Type, Key: k.Key, Overwrite: overwrite}
 	if result, err := restoretest.Run(ctx, n, []raw.SavedKey{k}, o); err != nil {
 		if result.Pause != nil {
-			w.hasAbandonedPause.Store(true)
+			w.mu.Lock()
+			w.leftPauses = append(w.leftPauses, *result.Pause)
+			w.mu.Unlock()
 		}
 		return errors.New(err.Error()) // the member may be stopping
 	}
 	return nil
+}
+
+// endLeftPauses ends the pauses that restoreKey has left, which by design last until an operator acts. It does
+// not resume all delivery, because that would hide a pause that the product has leaked. The workers must have stopped.
+func (w *world) endLeftPauses() {
+	for _, pause := range w.leftPauses {
+		w.retry("end the pause of a restore", healTimeout, func(ctx context.Context) error {
+			return restoretest.On(w.newest()).EndPause(ctx, pause)
+		})
+	}
 }
 
 // restore runs a restore until it has ended, as an operator would.

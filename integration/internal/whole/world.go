@@ -18,6 +18,7 @@ import (
 	"chainmail/internal/logging"
 	"chainmail/internal/machine"
 	"chainmail/internal/raw"
+	"chainmail/internal/restore"
 	"chainmail/internal/test/testenv"
 	"chainmail/rpc"
 )
@@ -57,9 +58,6 @@ type world struct {
 	// suspended is the member whose clock has missed suspendTime, or -1. It is nil before the step Suspend.
 	suspended atomic.Pointer[int]
 
-	// hasAbandonedPause is set if the restore of a key was interrupted. That key stays paused until an operator acts.
-	hasAbandonedPause atomic.Bool
-
 	mu             sync.Mutex
 	members        []*member
 	links          linkStates
@@ -67,6 +65,7 @@ type world struct {
 	delaysEnd      time.Time          // from this time on, the faults so far may not delay calls
 	soleReplica    map[string]*member // by ledger: the member that died with the only copy
 	majorityLostAt map[path]time.Time // when a fault last left a key without a connected majority
+	leftPauses     []restore.Pause    // of the restores of single keys that were interrupted
 }
 
 // path identifies the calls from one member to one key.
