@@ -38,6 +38,7 @@
 //	configcmd.go, tls.go, token.go          config, tls and token, which need no cluster
 //	members.go, leave.go, maystop.go        bootstrap, join, members, leave and may-stop
 //	change.go, plan.go, target.go           change; its plan; change apply --members
+//	leavers.go                              which removed members may be switched off
 //	removals.go, upgrade.go, version.go     removals, upgrade and version
 //	loss.go, recover.go                     operator
 //	status.go, ring.go, ui.go               status, health, limits, events, ring and ui

@@ -11,8 +11,9 @@
 //	connlimit.go, conn.go   their limits on connections and headers, and who is evicted
 //	exchange.go, stream.go  what they do for each request, and for streams
 //	public.go               the application's own routes
-//	tokens.go               the token file
+//	tokens.go, user.go      the token file; which local users may call without a token
 //	clusterkey.go           the file with the cluster's keys
+//	raftmetrics.go          the metrics of hashicorp/raft
 //	systemd.go              readiness and watchdog pings
 //
 // Run handles SIGINT, SIGTERM and SIGHUP for the process, and sets the global sink of Raft's metrics.
