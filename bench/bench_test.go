@@ -45,9 +45,16 @@ func TestParts(t *testing.T) {
 	for _, o := range operations {
 		all = append(all, "outside "+o.name+" DIR")
 	}
+	quarters := testenv.Sample(t, []int{0, 1, 2, 3}) // all parts together take minutes
+	var names []string
 	for _, part := range all {
 		name, rest, _ := strings.Cut(part, " ")
+		names = slices.Compact(append(names, name)) // the parts of one name run together, because a row may need any
+		if !slices.Contains(quarters, len(names)%4) {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
+			t.Setenv(memoryVariable, "") // a part may set it, since it normally has a process of its own
 			a := strings.Fields(strings.Replace(rest, "DIR", t.TempDir(), 1))
 			run := parts[name]
 			if name == "size" || name == "waits" { // these end their processes
@@ -69,7 +76,7 @@ func TestParts(t *testing.T) {
 			mayBeZero := hasValue && strings.HasSuffix(s.value, "/slow")
 			if ok && v[s.value] <= 0 && !mayBeZero {
 				t.Errorf("row %s: part %s has no %q: %v", r.name, name, s.value, v)
-			} else if !ok && name != "" && name != "rebalance" && !slices.Contains(peers, name) { // these take minutes
+			} else if !slices.Contains(names, name) && name != "" && name != "rebalance" && !slices.Contains(peers, name) { // these take minutes
 				t.Errorf("row %s: no test of part %q", r.name, name)
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	crand "crypto/rand"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -12,7 +11,6 @@ import (
 	"chainmail/actor"
 	"chainmail/bench/load"
 	"chainmail/client"
-	"chainmail/rpc"
 )
 
 const (
@@ -93,12 +91,10 @@ func appendTo(a actor.Asker, keys ...string) func(int, *rand.Rand) error {
 
 // appendWhenAccepted appends a line. It waits while the log's segments lag, so that their work counts.
 func appendWhenAccepted(a actor.Asker, key string, line []byte) error {
-	for end := time.Now().Add(waitTimeout); ; time.Sleep(time.Millisecond) {
+	return whenAccepted(func() error {
 		_, err := appendLine.Ask(context.Background(), a, key, line)
-		if !errors.Is(err, rpc.ErrOverloaded) || time.Now().After(end) {
-			return err
-		}
-	}
+		return err
+	})
 }
 
 // startWithLogs starts a cluster with logs whose tails have all lengths. So some move to segments from the first

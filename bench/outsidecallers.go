@@ -96,10 +96,12 @@ func (c *goCaller) start(id, text string) error {
 func (c *goCaller) save() (int, error) { return c.list("") }
 
 func (c *goCaller) restore(keys []snapshot.Key) (int, error) {
-	const inFlight = 256 // as many as a restore
+	const inFlight = 256 // as many as a restore, which also waits for an overloaded owner
 	return len(keys), inParallel(inFlight, len(keys), func(i int) error {
-		_, err := c.KV().Put(context.Background(), keys[i].Key, keys[i].Pages[valuePage])
-		return err
+		return whenAccepted(func() error {
+			_, err := c.KV().Put(context.Background(), keys[i].Key, keys[i].Pages[valuePage])
+			return err
+		})
 	})
 }
 

@@ -145,3 +145,12 @@ func partRetention(seconds int, dir string) (values, error) {
 		"rss": float64(l.rss.takePeak() >> 20)}
 	return v, cmp.Or(stopProfile(), l.checkUpSince(revision), l.stop())
 }
+
+// whenAccepted repeats a call while it is refused for overload, for up to waitTimeout.
+func whenAccepted(call func() error) error {
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(time.Millisecond) {
+		if err := call(); !errors.Is(err, rpc.ErrOverloaded) || time.Now().After(end) {
+			return err
+		}
+	}
+}
