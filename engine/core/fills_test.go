@@ -283,6 +283,26 @@ func TestFillWaitsUntilLeftoversAreDiscarded(t *testing.T) {
 	}
 }
 
+func TestLastLeftoverCostsNoFurtherStep(t *testing.T) {
+	s := joinerSolo(t)
+	s.pass(20 * ms)
+	b := bulkCopy{leftovers: slices.Clone(s.cluster.placement.ranges[:1])}
+	if isDone := s.receiver.discardLeftovers(&b); !isDone || s.env.isResuming {
+		t.Errorf("got done %t and a Resume %t, want done without one", isDone, s.env.isResuming)
+	}
+}
+
+// A source that has restarted begins its answers again.
+func TestFinishedFillIsReportedWithoutItsSources(t *testing.T) {
+	s := joinerSolo(t)
+	s.pass(20 * ms)
+	s.receiver.finishSession(&s.receiver.step)
+	s.pass(reportInterval)
+	if got := last[*Report](s).What; got != protocol.ReportFilled {
+		t.Errorf("got the report %v, want %v", got, protocol.ReportFilled)
+	}
+}
+
 // Until the sums are built, a sum of zero does not show that a range is empty.
 func TestLeftoversAreDiscardedBeforeSumsAreBuilt(t *testing.T) {
 	s := newSolo(t, "d")

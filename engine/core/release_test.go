@@ -61,3 +61,16 @@ func TestFormerOwnerIsGone(t *testing.T) {
 		}
 	}
 }
+
+// Released counts toward no quorum, so it is valid under other replica sets too.
+func TestAnswerToReleaseOutlastsAChangeOfQuorums(t *testing.T) {
+	s := stableSolo(t, "b")
+	s.editMembers("a", func(m *protocol.MemberInfo) { m.Yields = true })
+	s.ask("m")
+	release := last[*protocol.Release](s)
+	s.skipVersion()
+	s.hear("a", &protocol.Released{Op: release.Op, Key: s.key})
+	if got, want := s.Explain(s.key).Activation, preparing.String(); got != want {
+		t.Errorf("got an activation that is %s, want %s", got, want)
+	}
+}
