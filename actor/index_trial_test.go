@@ -269,26 +269,40 @@ func TestRestartTriesEachStateAtMostOnce(t *testing.T) {
 	}
 }
 
+// usersByAge returns the type user with an index whose function calls onTrial for each user with the mail "stored".
+func usersByAge(onTrial func()) userProgram {
+	p := indexedUsers()
+	actor.Index(p.typ, "age", func(u *user) []int {
+		if u.Mail == "stored" {
+			onTrial()
+		}
+		return []int{u.Age}
+	})
+	return p
+}
+
+// keepWriting stores users, and then changes one every 50 ms until the test ends. Each has about the given size.
+func (r *userRollout) keepWriting(t *testing.T, keys, bytes int) {
+	u := user{Mail: "stored", Cities: []string{strings.Repeat("x", bytes)}}
+	for i := range keys {
+		setUser(t, r, fmt.Sprint(i), u, nil)
+	}
+	node := r.Node(1)
+	go func() {
+		for u.Age = 1; syncx.Sleep(t.Context(), 50*time.Millisecond); u.Age++ {
+			_, _ = users.set.Ask(t.Context(), node, fmt.Sprint(u.Age%keys), u) // the end cancels one
+		}
+	}()
+}
+
 // The writes are faster than their trial.
 func TestRestartEndsAfterOnePassUnderWrites(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		const keys = 30
-		byAge := func(onTrial func()) userProgram {
-			p := indexedUsers()
-			actor.Index(p.typ, "age", func(u *user) []int {
-				if u.Mail == "stored" {
-					onTrial()
-				}
-				return []int{u.Age}
-			})
-			return p
-		}
-		r := startDurableUsers(t, 3, byAge(func() {}))
-		for i := range keys {
-			setUser(t, r, fmt.Sprint(i), user{Mail: "stored"}, nil)
-		}
+		r := startDurableUsers(t, 3, usersByAge(func() {}))
+		r.keepWriting(t, keys, 0)
 		var tries atomic.Int32
-		r.next = byAge(func() {
+		r.next = usersByAge(func() {
 			if m, _ := coordinator.Of(r.Node(1)).Placement().Member("m0"); m.Phase != membership.Serving {
 				tries.Add(1)
 				syncx.Sleep(t.Context(), 200*time.Millisecond)
@@ -296,15 +310,22 @@ func TestRestartEndsAfterOnePassUnderWrites(t *testing.T) {
 		})
 		r.Stop(0)
 		r.Restart(0)
-		writing, stop := context.WithCancel(t.Context())
-		defer stop()
-		go func() {
-			for i := 1; syncx.Sleep(writing, 50*time.Millisecond); i++ {
-				_, _ = users.set.Ask(writing, r.Node(1), fmt.Sprint(i%keys), user{Mail: "stored", Age: i}) // the end cancels one
-			}
-		}()
 		if err := r.Node(0).WaitReady(within(t, time.Minute)); err != nil || tries.Load() > keys+keys/4 {
 			t.Errorf("got %v after %d trials, want a ready member after about %d", err, tries.Load(), keys)
+		}
+	})
+}
+
+// The keys fill more than one page of a pass, and the writes soon exceed the memory for copies that await a trial.
+func TestJoinEndsUnderWritesThatOutrunTheTrial(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := startUsers(t, 2, usersByAge(func() {}))
+		r.keepWriting(t, 300, 48<<10)
+		r.next = usersByAge(func() { syncx.Sleep(t.Context(), 100*time.Millisecond) })
+		r.Add(1)
+		if m, _ := coordinator.Of(r.Node(2)).Placement().Member("m2"); m.State != admin.Active {
+			t.Errorf("got the state %s, want an active member", m.State)
 		}
 	})
 }
