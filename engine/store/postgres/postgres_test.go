@@ -554,7 +554,7 @@ func notAllowed(t *testing.T, srv *pgtest.Server) {
 // closes: a close, or the end of the context, ends a write that waits.
 func closes(t *testing.T, srv *pgtest.Server) {
 	cfg := settings(srv.DSN())
-	cfg.Attempt, cfg.RetryTimeout = time.Minute, time.Minute
+	cfg.Attempt, cfg.RetryTimeout = time.Hour, time.Hour // so that nothing else ends the write
 	a := admin(t, srv)
 	for _, want := range []error{context.Canceled, store.ErrClosed} {
 		s, _ := open(t, cfg)
@@ -566,14 +566,13 @@ func closes(t *testing.T, srv *pgtest.Server) {
 				Meta: protocol.CopyMeta{Promised: storetest.Epoch(1, 1)}}}, nil)
 		}()
 		waiting(t, srv)
-		began := time.Now()
 		if errors.Is(want, context.Canceled) {
 			done()
 		} else {
 			s.Close()
 		}
-		if err := <-result; !errors.Is(err, want) || time.Since(began) > 30*time.Second {
-			t.Errorf("after %s: %v, want %v", time.Since(began), err, want)
+		if err := <-result; !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
 		}
 		done()
 		s.Close()
