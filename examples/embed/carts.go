@@ -19,7 +19,7 @@ type line struct {
 	Count int    `json:"count"`
 }
 
-var errBadLine = errors.New("a line has an item and a count of at least 1")
+var errBadLine = errors.New("a line needs an item and a count of at least 1")
 
 var carts = actor.NewType("cart", actor.Options[cart]{Errors: map[uint16]error{1: errBadLine}})
 
