@@ -30,6 +30,10 @@ var upgradeSteps = map[string]string{
 	"0.1.0": `perl -pi -e 's/chainmail.Config\{/$&Store: "memory", /' examples/consumer/main.go examples/embed/*.go`,
 }
 
+// removeConsoleSteps is the script that keeps a release's test of the chat page out of the console, which is not promised.
+const removeConsoleSteps = `find examples -maxdepth 1 -name chat_test.go \
+	-exec perl -ni -e 'print unless m{/ui/#}../name=latest/ or /log-Posts/' {} +`
+
 // The examples, snippets and commands that each release has shown to its users work with the present
 // code. The release's own tests run them, because only those know its pages. They build whatever
 // they run from their working directory, which has the present code.
@@ -43,6 +47,7 @@ func TestDocumentsOfReleases(t *testing.T) {
 				t.Fatal(err)
 			}
 			mustRun(t, mixed, upgradeSteps[r.Version])
+			mustRun(t, release, removeConsoleSteps)
 			removePrintedText(t, filepath.Join(mixed, "docs/operate"))
 
 			t.Run("go test", func(t *testing.T) {
