@@ -17,16 +17,17 @@ RANDOM_START := $(shell date +%s)000
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
 # All targets use these build flags, and so do the go commands that tests start. So each package is
-# compiled once, and with -trimpath also only once for all clones. Debug information and Pebble's C
-# version of zstd would slow down each build and link. To use a debugger, run go directly.
+# compiled once, and with -trimpath also only once for all clones. Symbols, debug information and
+# Pebble's C version of zstd would slow down each build and link. To use a debugger, run go directly.
 export CGO_ENABLED = 0
-export GOFLAGS := -trimpath -gcflags=all=-dwarf=false -ldflags=-w $(shell $(GO) env GOFLAGS)
+export GOFLAGS := -trimpath -gcflags=all=-dwarf=false -ldflags=-s $(shell $(GO) env GOFLAGS)
 
 # TIER has the flags of go test that select a tier; see internal/test/testenv. The gate has none.
 TIER = -short
 # Many tests wait for timeouts, so more of them run at once than there are processors.
 GOTEST = $(GO) test $(RUN_FLAGS) -vet=off -timeout $(TIMEOUT) -p $(PACKAGES_AT_ONCE) -parallel $(TESTS_AT_ONCE)
 RUN_FLAGS = -count=1
+IN_BENCH = cd bench && GOWORK="$(CURDIR)/.ci/go.work"
 TIMEOUT = 30m
 PACKAGES_AT_ONCE = 4
 TESTS_AT_ONCE = 4
@@ -72,11 +73,13 @@ check test: RUN_FLAGS =
 check: vet ## after each edit: format, vet, the pure packages, a few simulator seeds
 	$(GOTEST) -short $(PURE) ./integration/internal/simtest
 
+# With one processor each, members in virtual time need a third less time, because their goroutines wake no
+# threads. The race detector and the later tiers use all processors.
 # ./integration always runs, because go test cannot tell whether the binary that it builds has changed.
 test: ## before each commit: all packages, and one cluster of real processes
-	$(GOTEST) $(TIER) $(PROCESSORS) $(SLOWEST) $$($(GO) list ./... | grep -v '/integration$$')
+	$(GOTEST) $(TIER) -cpu 1 $(SLOWEST) $$($(GO) list ./... | grep -v '/integration$$')
 	$(GOTEST) $(TIER) -count=1 ./integration
-	cd bench && $(GOTEST) $(TIER) ./...
+	$(IN_BENCH) $(GOTEST) $(TIER) ./...
 	cd server/tracing && $(GOTEST) $(TIER) ./...
 
 ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the race detector
@@ -92,11 +95,9 @@ nightly soak:
 
 # Parts of the tiers.
 
-# The gate has fewer cores than packages at once. With one processor each, members in virtual time need a
-# third less time, because their goroutines wake no threads. The other tiers use all processors.
 test-gate:
 	@mkdir -p bin && rm -f bin/cpu.log
-	$(MAKE) test TIER= PROCESSORS='-cpu 1' RUN_FLAGS="-count=1 -exec \"'$(CURDIR)/.ci/timed'\""
+	$(MAKE) test TIER= RUN_FLAGS="-count=1 -exec \"'$(CURDIR)/.ci/timed'\""
 	@printf 'user\tsystem\telapsed\tseconds of the slowest packages\n' && sort -rn bin/cpu.log | sed -n 1,20p
 
 format: # make nightly installs another version of Go in bin
@@ -104,7 +105,7 @@ format: # make nightly installs another version of Go in bin
 
 vet: format ## format, and vet the modules that make test runs
 	$(GO) vet ./...
-	cd bench && $(GO) vet ./...
+	$(IN_BENCH) $(GO) vet ./...
 	cd server/tracing && $(GO) vet ./...
 
 lint: format ## vet, staticcheck and other checks on the code of every module that has changed since the last release
@@ -136,7 +137,7 @@ packages integration-all realtime: TIER = -tags nightly
 integration-all: TIMEOUT = 85m
 packages: ## the larger tests without real processes, with PostgreSQL, Python and a browser
 	$(GOTEST) $(TIER) $(SLOWEST) ./integration/internal/stored $$($(GO) list ./... | grep -v /integration)
-	cd bench && $(GOTEST) $(TIER) ./...
+	$(IN_BENCH) $(GOTEST) $(TIER) ./...
 
 integration-all: ## all tests of the production binary; some are skipped without root or without .ci/install nightly
 	$(GOTEST) $(TIER) -skip '^TestInstallation$$' ./integration
