@@ -196,6 +196,7 @@ func storeDryRuns(t *testing.T, c actor.Asker, p *tillProgram[newPayment]) {
 // After a rollback, a stored message waits if some member still has its field. Otherwise it becomes a dead
 // letter. It runs with its meaning once the field is back.
 func TestStoredMessagesKeepTheirMeaningInRollback(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, wantDead := range map[string]int{"a standby has the field": 0, "no member has it": 2} {
 		t.Run(name, func(t *testing.T) {
 			testenv.VirtualTime(t, func(t *testing.T) {
@@ -245,6 +246,7 @@ func TestStoredMessagesKeepTheirMeaningInRollback(t *testing.T) {
 
 // Version 0.1.0 let a program remove a field at any time, and ran stored messages without it.
 func TestStoredMessagesLoseFieldThatWasRemovedBeforeUpgrade(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.SkipIfRace(t) // it changes upgrade.Features while members run
 	for name, isFinal := range map[string]bool{"version 1": false, "finalized": true} {
 		t.Run(name, func(t *testing.T) {

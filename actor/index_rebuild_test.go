@@ -139,6 +139,7 @@ func TestUniqueIndexIsBuiltDuringSnapshot(t *testing.T) {
 
 // The first two members find nothing to object to when they start.
 func TestIndexIsRebuiltForAKeyThatIsWrittenDuringTheRollout(t *testing.T) {
+	testenv.SkipIfShort(t)
 	programs := lowerCasePrograms()
 	programs["function"] = usersBy(strings.NewReplacer("TAKEN", "taken").Replace) // no sample shows this
 	for name, next := range programs {

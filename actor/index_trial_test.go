@@ -68,6 +68,7 @@ func TestCanaryThatIndexesANewFieldOwnsNoKeys(t *testing.T) {
 
 // Neither a stored state nor a sample shows the change, so the canaries own keys until one of them writes such a state.
 func TestWriteOfACanaryCostsTheOldProgramNothing(t *testing.T) {
+	testenv.SkipIfShort(t)
 	old, hiding := indexedUsers("mail"), usersHiding()
 	for name, x := range map[string]struct {
 		members   int
@@ -127,6 +128,7 @@ func usersStalling(ctx context.Context, isStalled *atomic.Bool) userProgram {
 
 // The canary m0 writes the first state that shows its change. Its other replicas m1 and m2 store that state.
 func TestCanaryYieldsAfterACrashBeforeTheTrial(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, x := range map[string]struct {
 		members int
 		crashed []int

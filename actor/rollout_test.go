@@ -39,6 +39,7 @@ func (r *userRollout) wantRollout(text string) {
 }
 
 func TestRollingUpdateNeedsNoCommand(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, next := range map[string]userProgram{
 		"schema version": usersWith(withMigrate(func(*user) error { return nil }), "mail"),
 		"dropped index":  indexedUsers(),
@@ -62,6 +63,7 @@ func TestRollingUpdateNeedsNoCommand(t *testing.T) {
 }
 
 func TestStalledRolloutOutlivesAnyMember(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		old, next := indexedUsers(), usersWith(withMigrate(func(*user) error { return nil }))
 		r := startUsers(t, 5, old)
@@ -104,6 +106,7 @@ func storing[S, M, A any](schema int) actor.Registered {
 }
 
 func TestIncompatibleProgramIsRefused(t *testing.T) {
+	testenv.SkipIfShort(t)
 	type (
 		none    = actor.None
 		cents   struct{ Cents int }

@@ -55,6 +55,7 @@ func chargingOrder(charge func(context.Context) (string, error), retry workflow.
 }
 
 func TestCompensationWaitsForARunningAttempt(t *testing.T) {
+	testenv.SkipIfShort(t)
 	awaitRetry := func(t *testing.T, c actor.Asker, w *flow) {
 		testenv.Eventually(t, "a later attempt has succeeded", func() bool {
 			h, _ := w.Describe(t.Context(), c, "1")

@@ -133,6 +133,7 @@ var (
 
 // Incremental snapshots have the present keys after all kinds of events, and read few others.
 func TestIncrementalSnapshots(t *testing.T) {
+	testenv.SkipIfShort(t)
 	pins := actor.NewType("pin", actor.Options[alarm]{Pinned: true})
 	pin := actor.Handle(pins, "set", func(_ context.Context, a *alarm, n int) (int, error) { a.Set = n; return n, nil })
 	testenv.VirtualTime(t, func(t *testing.T) {

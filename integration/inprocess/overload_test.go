@@ -40,6 +40,7 @@ func sleeperType(mailbox int) (actor.Registered, *actor.Method[time.Duration, in
 // One actor gets three times the calls that it can run. Most of its time must go to calls that
 // succeed.
 func TestOverloadedActorKeepsItsRate(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const handlerTime, capacity = 30 * time.Millisecond, 800
 	for _, hasKey := range []bool{false, true} {
 		typ, sleep := sleeperType(0)

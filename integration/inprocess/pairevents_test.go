@@ -134,6 +134,7 @@ var rolloutPairs = map[string]func(*pair, string){
 }
 
 func TestSchemaRolloutPairs(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		programs := []*cardProgram{cardsV0, cardsV0, cardsV0}
 		p := newPair(t, chainmailtest.Options{Config: func(i int, c *chainmail.Config) { c.Types = programs[i].types() }})
@@ -190,6 +191,7 @@ var changePairs = map[string]func(*pair, string){
 }
 
 func TestChangeOfMembersPairs(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		p := newPair(t, chainmailtest.Options{Config: func(i int, c *chainmail.Config) {
 			if i < 3 {

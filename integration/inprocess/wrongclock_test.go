@@ -223,6 +223,7 @@ func TestWrongClockFromTheStartHarmsNothing(t *testing.T) {
 // All members stop, and only two return at first. Member 1 has a wrong clock, and may have stopped days earlier.
 // The right clock is a little behind.
 func TestWrongClockAfterAllMembersRestart(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, offset := range []time.Duration{twoDays, -twoDays} {
 		t.Run(fmt.Sprint(offset), func(t *testing.T) {
 			past := []time.Duration{-2 * twoDays, -2 * twoDays, -2 * twoDays}
