@@ -133,7 +133,9 @@ type chain struct {
 // add appends a step, and sets its Base and Next.
 func (c *chain) add(s Step) {
 	s.Base = c.now
-	s.Next = slices.DeleteFunc(slices.Clone(c.now), func(m Member) bool { return m.ID == s.Member.ID || m.ID == s.Leaver })
+	s.Next = slices.DeleteFunc(slices.Clone(c.now), func(m Member) bool {
+		return m.ID == s.Member.ID || s.Kind == Swap && m.ID == s.Leaver
+	})
 	if s.Kind != Leave {
 		i, _ := find(s.Next, s.Member.ID)
 		s.Next = slices.Insert(s.Next, i, s.Member)
