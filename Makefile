@@ -125,6 +125,7 @@ race race-members race-all: export GOFLAGS := -tags=pebblegozstd $(GOFLAGS)
 race: ## the short tests of the concurrent packages, with the race detector
 	$(GOTEST) -race -short $(CONCURRENT)
 
+race-members: TIMEOUT = 60m
 race-members: ## the short tests of packages that start whole members, with the race detector
 	$(GOTEST) -race -short $(MEMBERS)
 
