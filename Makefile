@@ -27,7 +27,7 @@ TIER = -short
 # Many tests wait for timeouts, so more of them run at once than there are processors.
 GOTEST = $(GO) test $(RUN_FLAGS) -vet=off -timeout $(TIMEOUT) -p $(PACKAGES_AT_ONCE) -parallel $(TESTS_AT_ONCE)
 RUN_FLAGS = -count=1
-IN_BENCH = cd bench && GOWORK="$(CURDIR)/.ci/go.work"
+IN_BENCH = cd bench && GOWORK="$(CURDIR)/.ci/bench.work"
 TIMEOUT = 30m
 PACKAGES_AT_ONCE = 4
 TESTS_AT_ONCE = 4
