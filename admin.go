@@ -46,6 +46,10 @@ type Coordinator interface {
 	Progress(ctx context.Context, id string) (admin.ChangeProgress, error)
 	// Abort ends a change after its last finished step. Finished steps are not undone.
 	Abort(ctx context.Context, id string) (admin.Change, error)
+
+	// Usage asks every member how much work it does and how much data it stores, as `cluster top` does.
+	// It needs no leader. A member that does not answer within a second has MemberUsage.Error.
+	Usage(ctx context.Context) (admin.Usage, error)
 }
 
 // memberChanges is the Coordinator that applications use to change the members of the cluster. It
@@ -58,6 +62,8 @@ type memberChanges struct {
 func (c memberChanges) Progress(ctx context.Context, id string) (admin.ChangeProgress, error) {
 	return c.reporter.Progress(ctx, id)
 }
+
+func (c memberChanges) Usage(ctx context.Context) (admin.Usage, error) { return c.reporter.Usage(ctx) }
 
 // Admin is the operator's interface to a member. The HTTP API and the command line are built on it. It
 // is safe for concurrent use.

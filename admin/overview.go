@@ -11,7 +11,8 @@ type Overview struct {
 	Ownership Ownership       `json:"ownership"`
 	Change    *ChangeProgress `json:"change,omitempty"` // the running change
 	Load      []CallInterval  `json:"load"`             // calls of the last hour, as far as measured, newest first
-	Hot       []HotKey        `json:"hot"`              // keys that get the most messages, the busiest first
+	Hot       []HotKey        `json:"hot"`              // keys that cause the most work, the busiest first
+	Usage     Usage           `json:"usage"`            // with at most three hot and three large keys for each member
 	Late      []SlowKey       `json:"late"`             // keys with slow pending calls, the oldest call first
 	Blocked   []BlockedKey    `json:"blocked"`          // some keys whose calls fail or wait now because of the cluster
 	Events    []Event         `json:"events"`           // events seen by the reporting member, the newest first
@@ -36,14 +37,6 @@ type CallInterval struct {
 	Rate   float64       `json:"per_second"` // calls per second
 	P50    time.Duration `json:"p50_ns"`     // median latency
 	P99    time.Duration `json:"p99_ns"`     // 99th percentile of the latency
-}
-
-// HotKey is a key that gets many messages.
-type HotKey struct {
-	Type   string  `json:"type"`
-	Key    string  `json:"key"`
-	Member string  `json:"member"`     // its owner
-	Rate   float64 `json:"per_second"` // messages per second, estimated from the last 10 to 20 seconds
 }
 
 // SlowKey is a key with calls that have been pending for a long time.

@@ -16,9 +16,12 @@ type ChangePlan struct {
 	Transfers     []PlannedTransfer  `json:"transfers,omitempty"` // for each member that is on the ring before or after the change
 	BalanceBefore map[string]float64 `json:"balance_before"`      // fraction of all tokens, by owner
 	BalanceAfter  map[string]float64 `json:"balance_after"`       // the same after the change
-	Raft          []string           `json:"raft,omitempty"`      // changes to Raft's servers, in words
-	Checks        []PlanCheck        `json:"checks"`
-	Estimate      *PlanEstimate      `json:"estimate,omitempty"` // nil if no member has reported what it holds
+	// SharesBefore and SharesAfter compare each member of the ring with its fair share, by ID.
+	SharesBefore map[string]MemberShares `json:"shares_before"`
+	SharesAfter  map[string]MemberShares `json:"shares_after"`
+	Raft         []string                `json:"raft,omitempty"` // changes to Raft's servers, in words
+	Checks       []PlanCheck             `json:"checks"`
+	Estimate     *PlanEstimate           `json:"estimate,omitempty"` // nil if no member has reported what it holds
 	// Inherits has, for each new member that inherits the tokens of a leaving one, the ID of that one.
 	// The two swap in one step, in which only the new member receives copies.
 	Inherits map[string]string `json:"inherits,omitempty"`

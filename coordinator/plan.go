@@ -8,6 +8,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/balance"
 	"chainmail/internal/plural"
 	"chainmail/ring"
 )
@@ -116,6 +117,8 @@ func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 	}
 	out.BalanceBefore = first.Owned()
 	out.BalanceAfter = last.Owned()
+	out.SharesBefore = balance.Shares(first, chain[0].copies(""))
+	out.SharesAfter = balance.Shares(last, chain[len(chain)-1].copies(""))
 	return out, nil
 }
 

@@ -49,6 +49,8 @@ var examples = []example{
 	{"members --detailed", "See what each member holds and waits for"},
 	{"ring show", "See how evenly the keys are spread"},
 	{"ring locate kv greeting", "Find the members that hold a key"},
+	{"top", "See which member is hot or full, and why"},
+	{"top n2 --limit 10", "See the types and keys of one member"},
 	{"status", "Check the cluster; the exit code is 0 if it is healthy"},
 	{"status --wait-ready --timeout 2m", "Wait for a member after its restart"},
 	{"ui", "Get the address to open in a browser"},

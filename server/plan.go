@@ -21,7 +21,8 @@ import (
 const planColumns = `The first table shows what each member receives in each step. RANGES counts the
 ranges whose replicas change; they differ in size. SHARE is the part of all keys
 of which the member TO gets a copy. The second table shows the part of all keys
-that each member OWNS now and THEN, after the change. SENDS, RECEIVES and the
+that each member OWNS and HOLDS now, and THEN, after the change. 1.24x compares
+that with its fair share, by its weight and its zone. SENDS, RECEIVES and the
 total are sums of the first table. Numbers with ~ are estimates. A step such as
 "+n10 -n3" is a swap: n10 inherits the tokens of n3, and only n10 receives copies.`
 
@@ -169,9 +170,11 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 	} else {
 		fmt.Fprintln(w, "\nno member has reported its copies, so keys and bytes are unknown")
 	}
-	fmt.Fprintln(w, "\nMEMBER\tOWNS\tTHEN\tSENDS\tRECEIVES")
+	fmt.Fprintln(w, "\nMEMBER\tOWNS\tTHEN\tHOLDS\tTHEN\tSENDS\tRECEIVES")
 	for _, x := range p.Transfers {
-		fmt.Fprintf(w, "%s\t%.2f %%\t%.2f %%\t%s\t%s\n", x.Member, 100*p.BalanceBefore[x.Member], 100*p.BalanceAfter[x.Member],
+		now, then := p.SharesBefore[x.Member], p.SharesAfter[x.Member]
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", x.Member,
+			shareText(now.Owns), shareText(then.Owns), shareText(now.Holds), shareText(then.Holds),
 			estimated(p, config.FormatSize(x.SendsBytes)), estimated(p, config.FormatSize(x.ReceivesBytes)))
 	}
 	fmt.Fprintln(w)

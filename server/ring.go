@@ -11,6 +11,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/internal/api"
+	"chainmail/internal/balance"
 	"chainmail/internal/plural"
 	"chainmail/ring"
 )
@@ -21,12 +22,14 @@ func ringCmd(c *cli) *cobra.Command {
 
 // ringRow describes one member in the output of "ring show".
 type ringRow struct {
-	Member string  `json:"member"`
-	Zone   string  `json:"zone"`
-	Weight int     `json:"weight"`
-	Tokens int     `json:"tokens"`
-	Owns   float64 `json:"owns"` // fraction of the token space
-	Holds  float64 `json:"holds"`
+	Member    string  `json:"member"`
+	Zone      string  `json:"zone"`
+	Weight    int     `json:"weight"`
+	Tokens    int     `json:"tokens"`
+	Owns      float64 `json:"owns"` // fraction of the token space
+	Holds     float64 `json:"holds"`
+	FairOwns  float64 `json:"fair_owns"` // by its weight and its zone
+	FairHolds float64 `json:"fair_holds"`
 }
 
 func ringShowCmd(c *cli) *cobra.Command {
@@ -40,20 +43,23 @@ func ringShowCmd(c *cli) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		owns, holds := r.Owned(), r.Held(p.Replicas[""])
+		shares := balance.Shares(r, p.Replicas[""])
 		rows := []ringRow{}
 		maximum := 0.0
 		for _, m := range r.Members() {
-			rows = append(rows, ringRow{m.ID, m.Zone, m.Weight, m.Weight * p.Ring.VNodes, owns[m.ID], holds[m.ID]})
-			maximum = max(maximum, owns[m.ID])
+			s := shares[m.ID]
+			rows = append(rows, ringRow{Member: m.ID, Zone: m.Zone, Weight: m.Weight, Tokens: m.Weight * p.Ring.VNodes,
+				Owns: s.Owns.Actual, Holds: s.Holds.Actual, FairOwns: s.Owns.Fair, FairHolds: s.Holds.Fair})
+			maximum = max(maximum, s.Owns.Ratio(), s.Holds.Ratio())
 		}
 		return c.Print(rows, func(w io.Writer) {
 			fmt.Fprintln(w, "MEMBER\tZONE\tWEIGHT\tTOKENS\tOWNS\tHOLDS")
 			for _, x := range rows {
-				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%.2f %%\t%.2f %%\n", x.Member, x.Zone, x.Weight, x.Tokens, 100*x.Owns, 100*x.Holds)
+				s := shares[x.Member]
+				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", x.Member, x.Zone, x.Weight, x.Tokens, shareText(s.Owns), shareText(s.Holds))
 			}
-			fmt.Fprintf(w, "\nversion %d, %s, digest %016x, largest share %.3f times the mean\n",
-				p.Version, plural.Of(p.Replicas[""], "replica", "replicas"), r.Digest(), maximum*float64(len(rows)))
+			fmt.Fprintf(w, "\nversion %d, %s, digest %016x, largest share %.2f times the fair one\n",
+				p.Version, plural.Of(p.Replicas[""], "replica", "replicas"), r.Digest(), maximum)
 		})
 	})
 	return cmd

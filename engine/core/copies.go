@@ -23,6 +23,7 @@ type copies struct {
 	cache   cache
 	sums    sums
 	spool   spool
+	largest largest
 
 	floor     protocol.Epoch // lower bound of every key's promise
 	collected protocol.Epoch // implicit promise of every key without a copy here; see tombstones.go
@@ -190,6 +191,9 @@ func (c *copies) save(s *slot, changed []protocol.Page, removed []string) {
 		p.AddedTerms = subtractSorted(terms, s.terms)
 		p.RemovedTerms = subtractSorted(s.terms, terms)
 		s.terms = terms
+	}
+	if p.Before.Large || p.After.Large {
+		c.largest.note(s.id, p.After.Bytes)
 	}
 	s.summary = p.After
 	s.seq = p.Seq // pins the slot until the store has this change

@@ -53,7 +53,8 @@
 //
 // The other files have the types that the roles share, and parts of the roles:
 //
-//	io, query, snapshot, span, slowkeys, hot    inputs and effects; what callers can read from a Core
+//	io, query, snapshot, span, slowkeys         inputs and effects; what callers can read from a Core
+//	meter, largest                              the work of an owner, and the largest copies
 //	shard, aggregator                           what the Cores of a member share
 //	reachability, typesets, quorum, space       who may own a key, and whose answers count
 //	load, scan                                  reading copies from the store

@@ -32,7 +32,6 @@ func (o *owner) enqueue(h *queuedMessage) {
 	a.begin(o.env)
 	a.mailbox = append(a.mailbox, h)
 	a.used = o.env.now
-	o.hot.add(&s.id, o.env.now)
 	until := h.until // read now: pump may answer the message, after which h may be reused
 	o.pump(a)
 	// Most messages run and commit at once. Only one that has to wait needs a timer.
@@ -187,6 +186,9 @@ func (o *owner) executed(in *protocol.Executed) {
 		a.pinned = in.Pinned
 	}
 	delete(o.running, a.id)
+	if !in.IsPostponed && !in.Again { // otherwise the message runs later, and counts then
+		o.meter.add(&a.slot.id, in.Took, o.env.now)
+	}
 	if o.env.now >= h.until && h.hasWaitedLong(e.Now) {
 		// This handler had too little time left after its wait. Shorten the mailbox, or all later
 		// handlers would miss their deadlines too.

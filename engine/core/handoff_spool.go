@@ -171,6 +171,9 @@ func (c *copies) reserve(t ring.Token, e *protocol.SentCopy, p *placement) proto
 	pages := protocol.NewPages(e.Pages)
 	put := protocol.Put{Key: e.Key, Shard: c.env.shard, Meta: meta, Full: true, Pages: e.Pages}
 	put.After = protocol.Summarize(meta, c.uptime(), pages)
+	if put.After.Large {
+		c.largest.note(e.Key, put.After.Bytes)
+	}
 	if !pages.IsPlain() {
 		put.AddedTerms = protocol.Terms(pages)
 	}

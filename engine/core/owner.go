@@ -34,7 +34,7 @@ type owner struct {
 	lastUnstored protocol.Epoch
 
 	starts startLimiter
-	hot    hot
+	meter  meter
 }
 
 func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handover) *owner {
@@ -79,7 +79,7 @@ func (o *owner) takeCreations() int {
 func (o *owner) tick() {
 	o.admission.tick(o.countBusy(), len(o.running))
 	o.ageInFlight()
-	o.hot.rotate(o.env.now)
+	o.meter.rotate(o.env.now)
 	o.reviewSome()
 }
 

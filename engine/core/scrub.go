@@ -43,8 +43,12 @@ func (b *scrub) tick() {
 		}
 		stored, err := e.Copy.ReadPages()
 		b.env.checkRead(e.Key, err)
-		if s := b.copies.cached(e.Key); s != nil {
-			b.copies.give(s) // the pages in memory can become corrupt too
+		pages := stored
+		if s := b.copies.cached(e.Key); s != nil && s.loaded {
+			pages = b.copies.give(s) // these can become corrupt too
+		}
+		if e.Large {
+			b.copies.largest.note(e.Key, protocol.NewPages(pages).Bytes())
 		}
 		bytes += (&protocol.SentCopy{Key: e.Key, Pages: stored}).Size()
 		b.checked++

@@ -37,7 +37,13 @@ type Executed struct {
 	// Changes are never committed. Either its handler may have changed other actors, or an earlier
 	// attempt of the request took effect.
 	HasSideEffects bool
+	// Took is how long code of the application has run. The Core only counts it.
+	Took time.Duration
 }
+
+// CallCost estimates what a message costs its owner apart from the handler. It lets the load of
+// cheap handlers be compared with that of expensive ones.
+const CallCost = 50 * time.Microsecond
 
 // Change is a handler's write or deletion of one page. A Change with an empty Name and Delete set
 // deletes the key's whole state, but not its other pages (see IsStatePage).

@@ -123,6 +123,10 @@ func (h *clusterHandlers) members(_ context.Context, r *http.Request, _ NoBody) 
 	return h.node.Admin().Members(r.Context()), nil
 }
 
+func (h *clusterHandlers) usage(ctx context.Context, _ *http.Request, _ NoBody) (admin.Usage, error) {
+	return h.node.Coordinator().Usage(ctx)
+}
+
 // StopVerdict tells whether members may stop now.
 type StopVerdict struct {
 	MayStop   bool     `json:"may_stop"`

@@ -112,6 +112,11 @@ var (
 		summary: "What the members are doing: their load, busy keys, keys that wait, the running change and " +
 			"events. It is at most a second old.",
 	})
+	GetUsage = jsonRoute((*clusterHandlers).usage, route{
+		pattern: "GET /v1/usage", name: "getUsage", right: Read, tag: statusTag,
+		summary: "The work and the data of each member, by type and key, beside its fair shares",
+		query:   timeoutOnly,
+	})
 	_ = jsonRoute((*actorHandlers).allowed, route{
 		pattern: "GET /v1/allowed", name: "getAllowed", right: Read, tag: statusTag,
 		summary: "Which actions of the console the caller may take. Any version may change this route.",

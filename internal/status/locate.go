@@ -3,11 +3,13 @@ package status
 import (
 	"fmt"
 	"slices"
+	"sync"
 
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
+	"chainmail/internal/balance"
 	"chainmail/internal/rings"
 	"chainmail/ring"
 )
@@ -44,6 +46,7 @@ func (r *Reporter) Locate(typ, key string) (admin.Location, error) {
 type layouts struct {
 	placement          *membership.Placement
 	base, next, target ring.Layout
+	shares             func() map[string]admin.MemberShares // on base; computed at the first call
 }
 
 func (r *Reporter) ringsOf(p *membership.Placement) (*layouts, error) {
@@ -61,6 +64,7 @@ func (r *Reporter) ringsOf(p *membership.Placement) (*layouts, error) {
 	if err != nil {
 		return nil, err
 	}
+	out.shares = sync.OnceValue(func() map[string]admin.MemberShares { return balance.Shares(out.base.Ring, p.Count("")) })
 	r.rings.Store(out)
 	return out, nil
 }

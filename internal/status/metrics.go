@@ -75,6 +75,15 @@ var (
 			"Without an HTTP API, counting begins with the first scrape.", "type", "method", "outcome")
 	metricRequestTime = declare("histogram", "request_seconds",
 		"Latency of calls, as their callers see it.", "type", "method")
+	metricHandlerRuns = counter("handler_runs_total", "Messages that have run here, at the owner of their key.", "type")
+	metricHandlerTime = counter("handler_seconds_total", "Time that the handlers of these messages took.", "type")
+	metricBusiestKey  = gauge("busiest_key_runs_per_second", "Messages per second of the busiest key that this member owns.", "type")
+	metricTypeKeys    = gauge("type_keys", "Copies stored here that contain a state.", "type")
+	metricTypeBytes   = gauge("type_bytes", "Size of these states, without compression.", "type")
+	metricLargestKey  = gauge("largest_key_bytes", "Size of the largest copy that this member has written or checked since its start.", "type")
+	metricShare       = gauge("share_ratio", "Part of the ring that this member owns, and that it holds a copy of: owns or holds.", "of")
+	metricFairShare   = gauge("fair_share_ratio",
+		"Part that this member's weight and zone call for: owns or holds of the ring, or load of all members.", "of")
 	metricPanics   = counter("handler_panics_total", "Handlers of actors that panicked.")
 	metricExpired  = counter("expired_keys_total", "Keys that were deleted here because their TTL had ended.")
 	metricAttempts = counter("message_attempts_total",
@@ -156,6 +165,7 @@ func (r *Reporter) Metrics() (out []admin.Metric) {
 	r.placement(put)
 	r.engine(put)
 	r.actors(put)
+	r.usageMetrics(put)
 	r.store(put)
 	r.transport(put)
 	if b := r.Backups.Status(); b != nil {

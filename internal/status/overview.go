@@ -13,6 +13,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
+	"chainmail/internal/balance"
 	"chainmail/internal/peer"
 	"chainmail/internal/syncx"
 	"chainmail/ring"
@@ -23,16 +24,17 @@ const (
 	maxHotKeys        = 10
 	maxSlowKeys       = 10
 	maxOverviewEvents = 50
+	// maxOverviewMemberKeys limits each member's hot and large keys. The console gets an overview each second.
+	maxOverviewMemberKeys = 3
 	// slowCallThreshold is how long a call may be pending before its key is reported as slow. The
 	// failover after a member is killed takes less than that.
 	slowCallThreshold = 500 * time.Millisecond
 )
 
-// activity is one member's recent load, for the cluster overview: its calls, its busiest and
+// activity is one member's recent load, for the cluster overview: its calls, its
 // slowest keys, and the keys of failed calls.
 type activity struct {
 	Load   []calls.Load
-	Hot    []core.HotKey
 	Late   []core.SlowKey
 	Failed []protocol.Key
 }
@@ -40,7 +42,6 @@ type activity struct {
 func (r *Reporter) localActivity(ctx context.Context, _ peer.None) (activity, error) {
 	a := activity{Load: r.Caller.Measures.History(), Failed: r.Caller.Measures.FailedKeys()}
 	err := r.Engine.Each(ctx, func(c *core.Core) {
-		a.Hot = append(a.Hot, c.Hot()...)
 		a.Late = append(a.Late, c.Late(slowCallThreshold, maxSlowKeys)...)
 	})
 	a.Late = slices.DeleteFunc(a.Late, func(k core.SlowKey) bool { // callers normally wait for workflows and topics
@@ -49,8 +50,6 @@ func (r *Reporter) localActivity(ctx context.Context, _ peer.None) (activity, er
 		}
 		return k.Why == "" && slices.ContainsFunc(r.Host.Types(), hasLongPoll)
 	})
-	core.SortHot(a.Hot)
-	a.Hot = a.Hot[:min(len(a.Hot), maxHotKeys)]
 	return a, err
 }
 
@@ -65,7 +64,8 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 		return out, err
 	}
 	var wg sync.WaitGroup
-	// Both requests may wait for a silent member, so they run concurrently. So do the two below.
+	// These requests may wait for a silent member, so they run concurrently. So do the two below.
+	wg.Go(func() { out.Usage, _ = r.Usage(ctx) }) // after the end of ctx, each member has the error
 	wg.Go(func() { out.Members = r.Members(ctx) })
 	all := r.activities(ctx, p)
 	wg.Wait()
@@ -76,12 +76,13 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 		}
 	}
 	out.Load = sumLoad(out.At, all)
-	for i, m := range p.Members {
-		for _, k := range all[i].Hot {
-			out.Hot = append(out.Hot, admin.HotKey{Type: k.Key.Type, Key: k.Key.Name, Member: m.ID, Rate: k.Rate})
-		}
+	for i := range out.Usage.Members {
+		m := &out.Usage.Members[i]
+		out.Hot = append(out.Hot, m.Hot...)
+		m.Hot = m.Hot[:min(len(m.Hot), maxOverviewMemberKeys)]
+		m.Large = m.Large[:min(len(m.Large), maxOverviewMemberKeys)]
 	}
-	slices.SortStableFunc(out.Hot, func(a, b admin.HotKey) int { return cmp.Compare(b.Rate, a.Rate) })
+	balance.SortHot(out.Hot)
 	out.Hot = out.Hot[:min(len(out.Hot), maxHotKeys)]
 	wg.Go(func() { out.Blocked = r.blockedKeys(ctx, all) })
 	out.Late = r.slowKeys(ctx, all)
@@ -105,7 +106,7 @@ func (r *Reporter) TypeTotals(ctx context.Context) []admin.TypeTotal {
 	return types
 }
 
-// activities fetches the recent load and the hot and slow keys of each member, in the order of
+// activities fetches the recent load and the slow keys of each member, in the order of
 // p.Members. The entry of a member that does not answer is empty.
 func (r *Reporter) activities(ctx context.Context, p *membership.Placement) []activity {
 	ctx, done := context.WithTimeout(ctx, fanOutTimeout)

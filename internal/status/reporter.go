@@ -96,6 +96,7 @@ var (
 	requestCounts   = peer.Request[peer.None, []typeCount]{Kind: 0x52, Name: "counts", From: peer.Listed}
 	requestActivity = peer.Request[peer.None, activity]{Kind: 0x53, Name: "activity", From: peer.Listed}
 	requestIndex    = peer.Request[membership.Constraint, admin.IndexStatus]{Kind: 0x54, Name: "index status", From: peer.Listed}
+	requestUsage    = peer.Request[usageRequest, admin.MemberUsage]{Kind: 0x56, Name: "usage", From: peer.Listed}
 )
 
 // New returns a member's Reporter, which answers the requests of the others.
@@ -108,5 +109,6 @@ func New(c Config) *Reporter {
 	requestCounts.Handle(mux, r.localCounts)
 	requestActivity.Handle(mux, r.localActivity)
 	requestIndex.Handle(mux, r.localIndexStatus)
+	requestUsage.Handle(mux, r.localUsage)
 	return r
 }

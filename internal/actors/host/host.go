@@ -215,10 +215,12 @@ func (h *Host) goRun(e *protocol.Execute, done func(*protocol.Executed), run fun
 	hasStarted := h.goUnlessClosed(func() {
 		growStack(0)
 		var x *protocol.Executed
+		began := time.Now()
 		defer func() {
 			if x == nil {
 				x = h.goexitOutcome(e)
 			}
+			x.Took = time.Since(began)
 			done(x)
 		}()
 		x = run()

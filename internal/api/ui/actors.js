@@ -6,7 +6,7 @@ import {
   cursorOf, Filters, html, KeyLink, Loaded, Pager, pageURL, Problem, QueryPager, Reload, SearchField, SearchHint, Section, Table, Time,
   Title, useState, Value,
 } from "./components.js";
-import { count, few, percent } from "./format.js";
+import { bytes, count, few, percent } from "./format.js";
 import { Log } from "./logs.js";
 
 const pageSize = 50;
@@ -16,7 +16,7 @@ export function TypesPage({ overview, query }) {
   const indexes = useLoad(getIndexes, "indexes", () => 5000);
   const deadLetters = useLoad(getExact, "messages?" + new URLSearchParams({ dead: true, limit: 20, after: cursorOf(query) }));
   const types = overview.types.filter(type => !overview.workflows.includes(type) && !overview.topics.includes(type));
-  const keyCount = type => overview.totals?.find(x => x.type === type)?.keys.toLocaleString("en") ?? "–";
+  const totalOf = type => overview.totals?.find(x => x.type === type);
   const indexRow = x => {
     const url = pageURL("actors", x.type) + "?" + new URLSearchParams({ index: x.index });
     const name = types.includes(x.type) ? html`<a href=${url}>${x.index}</a>` : x.index;
@@ -25,9 +25,10 @@ export function TypesPage({ overview, query }) {
   return html`
     <${Title} text="Actors" />
     <section id="types"><${Loaded} of=${methods}>${all => html`
-      <${Table} columns=${["Type", "Keys (estimate)", "Public methods"]} rows=${types.map(type => [
+      <${Table} columns=${["Type", "Keys (estimate)", "Size", "Public methods"]} rows=${types.map(type => [
         html`<a href=${pageURL("actors", type)}>${type}</a>`,
-        keyCount(type),
+        totalOf(type)?.keys.toLocaleString("en") ?? "–",
+        totalOf(type) ? bytes(totalOf(type).bytes) : "–",
         all.filter(m => m.type === type).map(m => m.method).join(", ") || "–",
       ])} />`}
     <//></section>

@@ -5,7 +5,8 @@ import { Change, PlanDialog } from "./change.js";
 import { Charts } from "./charts.js";
 import { html, KeyLink, Section, Table, Time, useState, useTitle } from "./components.js";
 import { Endings } from "./endings.js";
-import { adaptAdvice, bytes, count, duration, number, percent } from "./format.js";
+import { adaptAdvice, bytes, count, duration, percent } from "./format.js";
+import { Usage } from "./usage.js";
 
 // isGone means that the member has stopped during its own removal, so that its last word on changes would mislead.
 // isLate means that the next overview is overdue, so that good health is in doubt.
@@ -25,16 +26,11 @@ export function ClusterPage({ overview, isStale, isGone, isLate }) {
     ${overview.status.cluster_id && html`
       <${Charts} at=${overview.at} load=${overview.load} />
       <${Members} overview=${overview} mayChange=${mayChange} />
-      <div class="columns">
-        <${Section} id="hot" title="Busy keys">
-          <${Table} columns=${["Key", "Owner", "Messages"]} empty="No key gets many calls."
-            rows=${overview.hot.slice(0, 7).map(k => [link(k), k.member, number(k.per_second, 2) + " /s"])} />
-        <//>
-        <${Section} id="late" title="Slow keys">
-          <${Table} columns=${["Key", "Why"]} empty="No caller is waiting for a key."
-            rows=${overview.late.map(k => [link(k), `${count(k.calls, "call", "calls")}, ${duration(k.age_ns)}: ${k.why}`])} />
-        <//>
-      </div>
+      <${Usage} overview=${overview} />
+      <${Section} id="late" title="Slow keys">
+        <${Table} columns=${["Key", "Why"]} empty="No caller is waiting for a key."
+          rows=${overview.late.map(k => [link(k), `${count(k.calls, "call", "calls")}, ${duration(k.age_ns)}: ${k.why}`])} />
+      <//>
       <${Events} events=${overview.events} />`}`;
 }
 
@@ -136,7 +132,7 @@ function MemberRow({ member: m, share, choose }) {
     <td data-level=${troubleOf(m).level}>${stateText(m)}</td>
     <td class="number">${orDash(percent, share)}</td>
     <td class="number">${m.reachable ? m.copies.toLocaleString("en") : "–"}</td>
-    <td class="number wide" title="${orDash(bytes, store.free_bytes)} free">${orDash(bytes, store.disk_bytes)}</td>
+    <td class="number wide">${orDash(bytes, store.disk_bytes)}</td>
     <td class="number wide">${orDash(percent, store.cache_hit_rate)}</td>
     <td class="number wide">${orDash(bytes, store.compaction_debt_bytes)}</td>
   </tr>`;
