@@ -10,8 +10,8 @@ import (
 	"chainmail/internal/status"
 )
 
-// Coordinator changes the members of a cluster. Any member accepts requests and forwards them to the
-// Raft leader. It is safe for concurrent use. To replace a with d and e, which have been started with
+// Coordinator changes the members of a cluster, and steers their load. Any member accepts requests and
+// forwards them to the Raft leader. It is safe for concurrent use. To replace a with d and e, which have been started with
 // Config.RetryJoin:
 //
 //	co := node.Coordinator()
@@ -46,6 +46,16 @@ type Coordinator interface {
 	Progress(ctx context.Context, id string) (admin.ChangeProgress, error)
 	// Abort ends a change after its last finished step. Finished steps are not undone.
 	Abort(ctx context.Context, id string) (admin.Change, error)
+
+	// Cordon makes a member own a key only if no other replica can. It stays a replica, so no copy moves.
+	// That lasts until Uncordon, also through restarts.
+	Cordon(ctx context.Context, member string) error
+	// Uncordon lets a member own its keys again.
+	Uncordon(ctx context.Context, member string) error
+	// SetOwner names the replica that should own a key, or with an empty member lets the cluster choose again.
+	// While that member is down, cordoned or no longer a replica, another one owns the key. At most 256 keys can
+	// have a named owner.
+	SetOwner(ctx context.Context, typ, key, member string) error
 
 	// Usage asks every member how much work it does and how much data it stores, as `cluster top` does.
 	// It needs no leader. A member that does not answer within a second has MemberUsage.Error.

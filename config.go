@@ -50,7 +50,7 @@ type Config struct {
 	Advertise   string // host or host:port that others dial; default: the bound address
 	HTTPAddr    string // address of the HTTP API as others reach it: host:port, or host:port/prefix; package httpapi serves it
 	Zone        string // replicas prefer distinct zones
-	Weight      int    // how much of the ring this member gets, relative to the others; default 1
+	Weight      int    // its part of the ring when it joins, relative to the others; default 1
 	Dev         bool   // run a cluster of one member, in memory, on a free port
 
 	BootstrapExpect int // bootstrap the cluster once this many members see each other; must be odd

@@ -26,6 +26,8 @@ type ChangeRequest struct {
 	// Replicas are new replica counts. Type "" is the default, for types without a count of their
 	// own.
 	Replicas []Count `json:"replicas,omitempty"`
+	// Weights are new weights for members that stay or are added. Each is a step of the change.
+	Weights []Weight `json:"weights,omitempty"`
 	// Accept has the names of the warnings that do not stop the change, such as WarnReplicas.
 	Accept        []string `json:"accept,omitempty"`
 	Release       bool     `json:"release,omitempty"`         // move keys off removed members that have returned
@@ -45,16 +47,26 @@ type Count struct {
 // String returns a count in the form cart=3.
 func (c Count) String() string { return fmt.Sprintf("%s=%d", cmp.Or(c.Type, "default"), c.Replicas) }
 
+// Weight is the weight of a member; see Member.Weight.
+type Weight struct {
+	Member string `json:"member"`
+	Weight int    `json:"weight"`
+}
+
+// String returns a weight in the form m2=3.
+func (w Weight) String() string { return fmt.Sprintf("%s=%d", w.Member, w.Weight) }
+
 // Change is one submitted change and its outcome.
 type Change struct {
-	ID       string   `json:"id"`                        // "c-" and the placement revision at which it began
-	Key      string   `json:"idempotency_key,omitempty"` // idempotency key of the request
-	Add      []string `json:"add,omitempty"`             // IDs of the members that it adds
-	Remove   []string `json:"remove,omitempty"`          // IDs of the members that it removes
-	Members  []string `json:"members,omitempty"`         // ChangeRequest.Members, sorted
-	Replicas []Count  `json:"replicas,omitempty"`        // sorted by type
-	By       string   `json:"by,omitempty"`              // who asked for it; informational only
-	Why      string   `json:"why,omitempty"`             // the reason given; informational only
+	ID       string   `json:"id"`                          // "c-" and the placement revision at which it began
+	Key      string   `json:"idempotency_key,omitempty"`   // idempotency key of the request
+	Add      []string `json:"add,omitempty"`               // IDs of the members that it adds
+	Remove   []string `json:"remove,omitempty"`            // IDs of the members that it removes
+	Members  []string `json:"members,omitempty"`           // ChangeRequest.Members, sorted
+	Replicas []Count  `json:"replicas,omitempty"`          // sorted by type
+	Weights  []Weight `json:"weights,omitempty" since:"5"` // sorted by member
+	By       string   `json:"by,omitempty"`                // who asked for it; informational only
+	Why      string   `json:"why,omitempty"`               // the reason given; informational only
 	Outcome  Outcome  `json:"outcome"`
 	Because  string   `json:"because,omitempty"`       // why it ended, unless an operator ended it
 	Paused   bool     `json:"paused,omitempty"`        // an operator has paused it

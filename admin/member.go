@@ -185,6 +185,7 @@ type Check struct {
 // flat object in the HTTP API.
 type MemberStatus struct {
 	Member
+	Cordoned    bool          `json:"cordoned,omitempty"`     // it owns a key only if no other replica can
 	Reachable   bool          `json:"reachable"`              // it has answered the request for its status
 	Error       string        `json:"error,omitempty"`        // why the member is not reachable
 	Problem     string        `json:"problem,omitempty"`      // why a reachable member cannot serve, or accepts no more copies

@@ -11,6 +11,7 @@ type ChangePlan struct {
 	Add           []string           `json:"add,omitempty"`
 	Remove        []string           `json:"remove,omitempty"`
 	Replicas      []Count            `json:"replicas,omitempty"` // new replica counts
+	Weights       []Weight           `json:"weights,omitempty"`  // new weights
 	Target        []string           `json:"target"`             // IDs of the members on the ring after the change
 	Steps         []PlannedStep      `json:"steps"`
 	Transfers     []PlannedTransfer  `json:"transfers,omitempty"` // for each member that is on the ring before or after the change
@@ -59,8 +60,9 @@ type PlannedTransfer struct {
 
 // PlannedStep describes one step of a planned change, and the data that would move in it.
 type PlannedStep struct {
-	// Step is +id if a member joins, -id if it leaves, and TYPE=N for a new replica count. Members that
-	// are down may leave together, as in "-a -b". In the swap "+a -b", a inherits the tokens of b.
+	// Step is +id if a member joins, -id if it leaves, "weight id=N" for a new weight, and TYPE=N for a new
+	// replica count. Members that are down may leave together, as in "-a -b". In the swap "+a -b", a inherits
+	// the tokens of b.
 	Step   string         `json:"step"`
 	Ranges int            `json:"ranges"` // number of ranges whose replica set changes
 	Moves  []PlannedMoves `json:"moves"`

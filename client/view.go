@@ -17,7 +17,7 @@ type view struct {
 	seen      calls.Seen
 	keys      ring.Layout // the current mapping from keys to replicas
 	members   map[string]*membership.Member
-	uniform   bool // the first replica of each key is its owner
+	uniform   bool // the first replica of each key without a preference is its owner
 }
 
 // newView builds the view for p. It reuses the rings of the previous view, old, if they are
@@ -31,7 +31,7 @@ func newView(p *membership.Placement, seen calls.Seen, old *view) (*view, error)
 	unusual := func(m membership.Member) bool {
 		return m.Down || m.Refilling || m.Phase != membership.Serving || m.Types != p.Members[0].Types
 	}
-	v.uniform = len(p.Kept) == 0 && !slices.ContainsFunc(p.Base, unlisted) && !slices.ContainsFunc(p.Members, unusual)
+	v.uniform = len(p.Kept)+len(p.Steering.Cordoned) == 0 && !slices.ContainsFunc(p.Base, unlisted) && !slices.ContainsFunc(p.Members, unusual)
 	same := func(a, b membership.Kept) bool { return a.Member == b.Member && slices.Equal(a.Ring, b.Ring) }
 	if old != nil && old.placement.Ring == p.Ring && slices.Equal(old.placement.Base, p.Base) && slices.EqualFunc(old.placement.Kept, p.Kept, same) {
 		v.keys = old.keys
@@ -61,8 +61,8 @@ func (v *view) owner(k protocol.Key) string {
 		return protocol.PinnedTo(k)
 	}
 	token := ring.KeyToken(v.placement.Ring.Hash, k.Type, k.Name)
-	if v.uniform {
+	if v.uniform && v.placement.Steering.Preferred(token) == "" {
 		return v.keys.Ring.Owner(token)
 	}
-	return v.placement.Owner(k.Type, v.keys.Replicas(token, n))
+	return v.placement.OwnerAt(token, k.Type, v.keys.Replicas(token, n))
 }

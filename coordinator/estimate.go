@@ -36,9 +36,9 @@ type received []map[string]float64
 func newTransferModel(p *membership.Placement, chain []plannedLayout) (*transferModel, error) {
 	first := chain[0]
 	last := chain[len(chain)-1]
-	isOnRing := func(m ring.Member) bool { return first.ring.Has(m.ID) }
-	joining := slices.DeleteFunc(slices.Clone(last.ring.Members()), isOnRing)
-	all, err := ring.New(p.Ring, append(joining, p.Base...))
+	members := slices.Concat(first.ring.Members(), last.ring.Members())
+	slices.SortFunc(members, func(a, b ring.Member) int { return cmp.Or(cmp.Compare(a.ID, b.ID), b.Weight-a.Weight) })
+	all, err := ring.New(p.Ring, slices.CompactFunc(members, func(a, b ring.Member) bool { return a.ID == b.ID }))
 	if err != nil {
 		return nil, err
 	}

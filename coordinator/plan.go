@@ -86,6 +86,7 @@ func preview(p *membership.Placement, cmd membership.ChangeCommand) (previewed, 
 	plan.Add = cmd.Add
 	plan.Remove = cmd.Remove
 	plan.Replicas = cmd.Replicas
+	plan.Weights = cmd.Weights
 	return previewed{cmd, target, plan}, err
 }
 

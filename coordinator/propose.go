@@ -200,16 +200,19 @@ func (c *proposer) confirmLeadership(ctx context.Context, term uint64) bool {
 	return c.verifyLeader(ctx) == nil && c.raft.CurrentTerm() == term
 }
 
-// changeCommand converts the request to a ChangeCommand, with its members and replica counts
-// sorted.
+// changeCommand converts the request to a ChangeCommand, with its members, replica counts and
+// weights sorted.
 func changeCommand(q admin.ChangeRequest) *membership.ChangeCommand {
 	counts := slices.SortedStableFunc(slices.Values(q.Replicas), func(a, b membership.Count) int {
 		return cmp.Compare(a.Type, b.Type)
 	})
+	weights := slices.SortedStableFunc(slices.Values(q.Weights), func(a, b membership.Weight) int {
+		return cmp.Compare(a.Member, b.Member)
+	})
 	members := slices.Clone(q.Members) // keeps an empty set apart from nil
 	slices.Sort(members)
 	return &membership.ChangeCommand{Add: q.Add, Remove: q.Remove, Members: members,
-		Replicas: counts, Release: q.Release, UntilRestart: q.UntilRestart,
+		Replicas: counts, Weights: weights, Release: q.Release, UntilRestart: q.UntilRestart,
 		Retarget: q.Retarget, Accept: q.Accept,
 		ExpectVersion: q.ExpectVersion, Key: q.Key, By: q.By, Why: q.Why}
 }

@@ -30,6 +30,11 @@ func (c *Coordinator) Register(ctx context.Context, x membership.Process) error 
 	if p.Cluster() < upgrade.Codes {
 		q.Member.Code = 0
 	}
+	if old, _ := p.Record(x.ID); p.KeepsWeight(old) && old.Weight != q.Member.Weight {
+		c.log.Warn(`the "weight" setting is ignored, because this member is on the ring with another weight; `+
+			"to change that: cluster change apply --weight "+membership.Weight{Member: x.ID, Weight: q.Member.Weight}.String(),
+			"member", x.ID)
+	}
 	if x.ListedAt == 0 { // a new store may replace another one
 		old, _ := p.Member(x.ID)
 		q.Seen = old.Incarnation

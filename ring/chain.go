@@ -6,22 +6,25 @@ import (
 	"slices"
 )
 
-// Kind is what a step does to its member: Join, Leave or Swap.
+// Kind is what a step does to its member: Join, Leave, Swap or Reweigh.
 type Kind uint8
 
 const (
-	Join  Kind = iota + 1 // the member is added to the ring
-	Leave                 // the member is taken off the ring
-	Swap                  // the member is added, and the one whose tokens it inherits is taken off
+	Join    Kind = iota + 1 // the member is added to the ring
+	Leave                   // the member is taken off the ring
+	Swap                    // the member is added, and the one whose tokens it inherits is taken off
+	Reweigh                 // the member gets another weight, and so gains or loses its last tokens
 )
 
-// String returns "join", "leave" or "swap".
+// String returns "join", "leave", "swap" or "weight".
 func (k Kind) String() string {
 	switch k {
 	case Join:
 		return "join"
 	case Swap:
 		return "swap"
+	case Reweigh:
+		return "weight"
 	}
 	return "leave"
 }
@@ -35,15 +38,24 @@ type Step struct {
 	Leaver     string // in a Swap, the id of the member that leaves
 }
 
-// String returns +id for a member that joins, -id for one that leaves, and both for a swap.
+// String returns +id for a member that joins, -id for one that leaves, both for a swap, and
+// "weight id=2" for a new weight.
 func (s Step) String() string {
 	switch s.Kind {
 	case Join:
 		return "+" + s.Member.ID
 	case Swap:
 		return "+" + s.Member.ID + " -" + s.Leaver
+	case Reweigh:
+		return fmt.Sprintf("weight %s=%d", s.Member.ID, s.Member.Weight)
 	}
 	return "-" + s.Member.ID
+}
+
+// givesUpTokens reports whether the member of a step has fewer tokens after it.
+func (s Step) givesUpTokens() bool {
+	i, wasMember := find(s.Base, s.Member.ID)
+	return s.Kind == Leave || wasMember && s.Member.Weight < s.Base[i].Weight
 }
 
 // Chain returns the steps that lead from the previous member set to the target. A new member that
@@ -53,8 +65,10 @@ func (s Step) String() string {
 //  1. Departing members that are down swap with their heirs, if those are up.
 //  2. The other departing members that are down leave.
 //  3. New members without a departing member to succeed join.
-//  4. The remaining departing members swap with their heirs.
-//  5. Those without an heir leave.
+//  4. Members get a higher weight.
+//  5. The remaining departing members swap with their heirs.
+//  6. Members get a lower weight.
+//  7. Departing members without an heir leave.
 //
 // A member that is down cannot contribute to a quorum, so removing it first loses nothing. Keys
 // that had lost their quorum because of it regain one before anything else moves. Its swap comes
@@ -63,7 +77,7 @@ func (s Step) String() string {
 // and at the end. The second group comes last if it would leave the ring empty.
 //
 // Chain returns an error if the target is empty, if an id is listed twice, or if a member of both
-// sets has a different weight, zone or seed. It also does if two members of a set have one seed.
+// sets has a different zone or seed. It also does if two members of a set have one seed.
 func Chain(previous, target []Member, down func(id string) bool) ([]Step, error) {
 	prev, err := byID(previous)
 	if err != nil {
@@ -79,16 +93,20 @@ func Chain(previous, target []Member, down func(id string) bool) ([]Step, error)
 	if down == nil {
 		down = func(string) bool { return false }
 	}
-	var joins, dead, live []Member
+	var joins, heavier, lighter, dead, live []Member
 	for _, m := range next {
 		i, ok := find(prev, m.ID)
 		switch {
 		case !ok:
 			joins = append(joins, m)
-		case prev[i] != m:
+		case prev[i].Zone != m.Zone || prev[i].TokenSeed != m.TokenSeed:
 			return nil, fmt.Errorf("ring: member %s is %+v in the target but was %+v; "+
-				"to change its zone or weight, remove it and add it again",
+				"to change its zone, remove it and add it again",
 				m.ID, m, prev[i])
+		case m.Weight > prev[i].Weight:
+			heavier = append(heavier, m)
+		case m.Weight < prev[i].Weight:
+			lighter = append(lighter, m)
 		}
 	}
 	for _, m := range prev {
@@ -116,8 +134,15 @@ func Chain(previous, target []Member, down func(id string) bool) ([]Step, error)
 			c.add(Step{Kind: Join, Member: m})
 		}
 	}
+	for _, m := range heavier {
+		c.add(Step{Kind: Reweigh, Member: m})
+	}
 	// A live member waits even for an heir that is down, as it would for any join.
-	for _, m := range c.swap(late, func(string) bool { return false }) {
+	late = c.swap(late, func(string) bool { return false })
+	for _, m := range lighter {
+		c.add(Step{Kind: Reweigh, Member: m})
+	}
+	for _, m := range late {
 		c.add(Step{Kind: Leave, Member: m})
 	}
 	return c.steps, nil
@@ -161,12 +186,12 @@ func (c *chain) swap(leavers []Member, skip func(heir string) bool) (rest []Memb
 
 // Peaks returns the member sets along a chain on which the given member holds the most ranges.
 // Every range that it holds after any step, it also holds on one of these sets or before the first
-// step. That is so because a member gains ranges only when it joins or another one leaves, and
-// loses ranges only in the other steps. A swap of two other members does neither.
+// step. That is so because a member gains ranges only when it adds tokens or another one gives
+// some up, and loses ranges only in the other steps. A swap of two other members does neither.
 func Peaks(steps []Step, id string) (out [][]Member) {
 	gains := func(s Step) bool {
 		_, isMember := find(s.Next, id)
-		return isMember && (s.Kind == Leave || s.Member.ID == id)
+		return isMember && s.givesUpTokens() != (s.Member.ID == id)
 	}
 	for i, s := range steps {
 		if gains(s) && (i+1 == len(steps) || !gains(steps[i+1])) {

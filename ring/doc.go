@@ -10,7 +10,7 @@
 // Adding or removing one member takes at most one member out of any key's replica set and brings
 // at most one in. The members that stay keep their order. [Ring.Replicas] states the replica rule
 // and why this holds. It also holds for a [Swap], in which a new member inherits the tokens of one
-// that leaves.
+// that leaves. A new weight also takes at most one member out, and brings at most one in.
 //
 // Begin with ring.go, and then read chain.go:
 //

@@ -35,7 +35,7 @@ func changeCmd(c *cli) *cobra.Command {
 type changeFlags struct {
 	add, remove, replace []string
 	members              []string // nil if the flag is not given
-	replicas             []string
+	replicas, weights    []string
 	accept               []string
 	retarget             bool
 }
@@ -47,6 +47,7 @@ func (f *changeFlags) bind(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&f.members, "members", nil, "all members that the ring should have, instead of --add and --remove")
 	cmd.Flags().StringSliceVar(&f.replicas, "replicas", nil,
 		"number of copies of each key, not of members: TYPE=N for one actor type, or N for all without their own count")
+	cmd.Flags().StringSliceVar(&f.weights, "weight", nil, "MEMBER=N: its new weight; may be repeated")
 	cmd.Flags().BoolVar(&f.retarget, "retarget", false, "replace the running change")
 	addAcceptFlag(cmd, &f.accept)
 }
@@ -79,11 +80,19 @@ func (f *changeFlags) request() (admin.ChangeRequest, error) {
 		}
 		q.Replicas = append(q.Replicas, membership.Count{Type: typ, Replicas: n})
 	}
+	for _, w := range f.weights {
+		id, weight, _ := strings.Cut(w, "=")
+		n, err := strconv.Atoi(weight)
+		if err != nil || id == "" {
+			return q, usage("--weight %s: write MEMBER=N", w)
+		}
+		q.Weights = append(q.Weights, membership.Weight{Member: id, Weight: n})
+	}
 	q.Members = slices.Clone(f.members)
 	slices.Sort(q.Members) // targetChange compares it with a sorted list
 	switch {
-	case q.Members == nil && len(q.Add)+len(q.Remove)+len(q.Replicas) == 0:
-		return q, usage("specify a change: use --add, --remove, --replace, --members or --replicas")
+	case q.Members == nil && len(q.Add)+len(q.Remove)+len(q.Replicas)+len(q.Weights) == 0:
+		return q, usage("specify a change: use --add, --remove, --replace, --members, --weight or --replicas")
 	case q.Members != nil && len(q.Add)+len(q.Remove) > 0:
 		return q, usage("--members names the whole ring, so it cannot be combined with --add, --remove or --replace")
 	}
@@ -139,8 +148,8 @@ func (f *changeFlags) requestToApply(c *cli, args []string) (admin.ChangeRequest
 	if f.members != nil {
 		return admin.ChangeRequest{}, usage("unexpected argument %q; separate the IDs of --members with commas", args[0])
 	}
-	if len(f.add)+len(f.remove)+len(f.replace)+len(f.replicas) > 0 {
-		return admin.ChangeRequest{}, usage("the plan %q cannot be combined with --add, --remove, --replace or --replicas", args[0])
+	if len(f.add)+len(f.remove)+len(f.replace)+len(f.replicas)+len(f.weights) > 0 {
+		return admin.ChangeRequest{}, usage("the plan %q cannot be combined with --add, --remove, --replace, --weight or --replicas", args[0])
 	}
 	saved, err := c.readText(args[0])
 	if err != nil {
@@ -150,10 +159,10 @@ func (f *changeFlags) requestToApply(c *cli, args []string) (admin.ChangeRequest
 	if err := codec.ReadJSON([]byte(saved), &p); err != nil {
 		return admin.ChangeRequest{}, usage("%s is not a plan: %v", args[0], err)
 	}
-	if p.Version == 0 || len(p.Add)+len(p.Remove)+len(p.Replicas) == 0 {
+	if p.Version == 0 || len(p.Add)+len(p.Remove)+len(p.Replicas)+len(p.Weights) == 0 {
 		return admin.ChangeRequest{}, usage("the plan in %s changes nothing; create a plan with cluster change plan --format json", args[0])
 	}
-	return admin.ChangeRequest{Add: p.Add, Remove: p.Remove, Replicas: p.Replicas, ExpectVersion: p.Version,
+	return admin.ChangeRequest{Add: p.Add, Remove: p.Remove, Replicas: p.Replicas, Weights: p.Weights, ExpectVersion: p.Version,
 		Retarget: f.retarget, Accept: f.accept}, nil
 }
 
@@ -270,6 +279,9 @@ func changeTable(w io.Writer, ch membership.Change) {
 	fmt.Fprintf(w, "adds\t%s\nremoves\t%s\n", dash(plural.List(ch.Add, " ")), dash(plural.List(ch.Remove, " ")))
 	if len(ch.Replicas) > 0 {
 		fmt.Fprintf(w, "replicas\t%s\n", strings.Join(membership.CountTexts(ch.Replicas), " "))
+	}
+	if len(ch.Weights) > 0 {
+		fmt.Fprintf(w, "weights\t%s\n", strings.Join(membership.WeightTexts(ch.Weights), " "))
 	}
 	fmt.Fprintf(w, "steps\t%d of %d done\n", ch.StepDone, ch.Steps)
 	fmt.Fprintf(w, "%s\t%s\n", map[bool]string{true: "took", false: "running for"}[ch.EndedAt != 0], elapsed(ch))
@@ -492,11 +504,12 @@ func changeListCmd(c *cli) *cobra.Command {
 			c.say("only the last %d changes are kept", membership.MaxHistory)
 		}
 		return c.Print(l.Changes, func(w io.Writer) {
-			fmt.Fprintln(w, "ID\tOUTCOME\tSTEPS\tADDS\tREMOVES\tREPLICAS\tTOOK\tBY\tWHY")
+			fmt.Fprintln(w, "ID\tOUTCOME\tSTEPS\tADDS\tREMOVES\tREPLICAS\tWEIGHTS\tTOOK\tBY\tWHY")
 			for _, x := range l.Changes {
-				fmt.Fprintf(w, "%s\t%s\t%d/%d\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, outcome(x), x.StepDone, x.Steps,
+				fmt.Fprintf(w, "%s\t%s\t%d/%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, outcome(x), x.StepDone, x.Steps,
 					dash(plural.List(x.Add, ",")), dash(plural.List(x.Remove, ",")),
-					dash(strings.Join(membership.CountTexts(x.Replicas), ",")), elapsed(x), dash(x.By), dash(x.Why))
+					dash(strings.Join(membership.CountTexts(x.Replicas), ",")), dash(strings.Join(membership.WeightTexts(x.Weights), ",")),
+					elapsed(x), dash(x.By), dash(x.Why))
 			}
 		})
 	})

@@ -28,6 +28,7 @@ var examples = []example{
 	{"change apply --add n4 --remove n3", "Replace n3 with n4, which has joined"},
 	{"change apply --members n1,n2,n4 --yes", "Make these members the ring; safe to repeat"},
 	{"change apply --remove n3 --accept replicas", "Shrink to fewer members than replicas"},
+	{"change apply --weight n2=2", "Give n2 twice the keys of a member with weight 1"},
 	{"change apply plan.json --yes", "Apply a saved plan from a script"},
 	{"change status", "See what the running change waits for"},
 	{"change watch", "Follow the running change to its end"},
@@ -41,6 +42,12 @@ var examples = []example{
 	{"limits --rate 64MiB", "Throttle handoff to 64 MiB per second and member"},
 	{"upgrade status", "See which members still run the old program"},
 	{"upgrade finalize", "Use the new features, once all members are upgraded"},
+
+	{"cordon n2", "Take the work off n2, for maintenance"},
+	{"uncordon n2", "Give it back"},
+	{"owner set kv greeting n3", "Run a key on its replica n3"},
+	{"owner unset kv greeting", "Let the cluster choose again"},
+	{"owner list", "See which keys have a preferred owner"},
 
 	{"events --follow", "Print events as they happen"},
 	{"health --http-addr 127.0.0.1:8622", "Check the member with HTTP port 8622"},

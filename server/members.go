@@ -286,6 +286,9 @@ func healthOf(m admin.MemberStatus, ms []admin.MemberStatus) string {
 	if ids := brokenLinks(m, ms); len(ids) > 0 {
 		return "no link to " + strings.Join(ids, ", ")
 	}
+	if m.Cordoned {
+		return "cordoned"
+	}
 	return "up"
 }
 

@@ -36,6 +36,7 @@ func TestDelayedAttemptDoesNotUndoLaterCommand(t *testing.T) {
 			{"change pause", "change resume"},
 			{"change resume", "change pause"},
 			{"removals suspend", "removals resume"},
+			{"cordon m1", "uncordon m1"},
 			{"limits --rate 2KiB", "limits --rate 1KiB"},
 		} {
 			network := &delayingNetwork{RoundTripper: onlyMember{s.Node(1)}}

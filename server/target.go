@@ -59,12 +59,13 @@ func (t *targetChange) advance(ctx context.Context) (isDone bool, err error) {
 		return false, err
 	}
 	t.client.FailFast = false // a member has answered, so allow for its restart
-	rest, r := membership.Resolve(&p, membership.ChangeCommand{Members: t.request.Members, Replicas: t.request.Replicas})
+	q := membership.ChangeCommand{Members: t.request.Members, Replicas: t.request.Replicas, Weights: t.request.Weights}
+	rest, r := membership.Resolve(&p, q)
 	if r.Code != membership.CodeOK {
 		return false, usage("--members: %s", r.Text)
 	}
-	// The leader's own changes affect neither Wanted nor the replica counts.
-	isUndone := t.isRecorded && (!slices.Equal(p.Wanted(), t.request.Members) || len(rest.Replicas) > 0)
+	// The leader's own changes affect neither Wanted, nor the replica counts, nor the weights.
+	isUndone := t.isRecorded && (!slices.Equal(p.Wanted(), t.request.Members) || len(rest.Replicas)+len(rest.Weights) > 0)
 	absent := absentMembers(&p, rest.Add)
 	others := otherHolders(&p, t.request.Members)
 	isReached := rest.IsEmpty() && p.Running == nil && !slices.ContainsFunc(p.Members, p.IsHandingOver)

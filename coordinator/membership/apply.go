@@ -31,6 +31,7 @@ func Apply(p Placement, c Command) (Placement, Result) {
 	if n.mayNeedReplan() {
 		n.replan()
 	}
+	n.pruneSteering()
 	n.finishRollouts()
 	// A write that is claiming a unique value starts again if an answer has a newer version. Otherwise it
 	// could ask for its old value, which no key has in the new build.
@@ -107,6 +108,8 @@ func (p *draft) dispatch(c Command) Result {
 		return p.recordTrial(*c.Trial)
 	case c.Rebuilt != nil:
 		return p.markRebuilt(*c.Rebuilt)
+	case c.Steer != nil:
+		return p.steer(*c.Steer)
 	case c.Delivery != nil:
 		return p.controlDelivery(*c.Delivery, c.At)
 	}

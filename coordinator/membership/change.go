@@ -47,7 +47,7 @@ func (p *draft) change(c ChangeCommand) Result {
 	p.endChange(Retargeted, c.Why)
 	ch := Change{ID: fmt.Sprintf("c-%d", p.Revision+1), Key: c.Key, By: c.By, Why: c.Why,
 		Add: slices.Clone(c.Add), Remove: slices.Clone(c.Remove), Replicas: slices.Clone(c.Replicas),
-		Members: slices.Clone(c.Members), Started: p.Version + 1, Steps: len(steps), StartedAt: p.At}
+		Weights: slices.Clone(c.Weights), Members: slices.Clone(c.Members), Started: p.Version + 1, Steps: len(steps), StartedAt: p.At}
 	p.Running = &ch
 	p.Counts = counts
 	p.recordFormerCounts(c.Replicas)
@@ -55,6 +55,7 @@ func (p *draft) change(c ChangeCommand) Result {
 	p.Single = p.Single || slices.ContainsFunc(c.Replicas, func(x Count) bool { return x.Replicas == 1 })
 	p.Previous = p.Base
 	p.Target = target
+	p.adoptWeights(target)
 	add, remove := c.events()
 	p.transition(add, c.Add...)
 	p.transition(remove, c.Remove...)
@@ -113,7 +114,7 @@ func (p *draft) checkIdempotencyKey(c ChangeCommand) (Result, bool) {
 			continue
 		}
 		isSame := slices.Equal(h.Add, c.Add) && slices.Equal(h.Remove, c.Remove) &&
-			slices.Equal(h.Replicas, c.Replicas)
+			slices.Equal(h.Replicas, c.Replicas) && slices.Equal(h.Weights, c.Weights)
 		if len(c.Members) > 0 { // h has the result of Resolve, which depends on the placement of that time
 			isSame = slices.Equal(h.Members, c.Members)
 		}
@@ -224,8 +225,8 @@ func (p *draft) endChange(o Outcome, because string) {
 }
 
 // Changes returns the running change, if any, followed by the ended ones, newest first. A change
-// that retargeted another one inherits its unfinished work, so the returned Add, Remove and
-// Replicas include the inherited entries.
+// that retargeted another one inherits its unfinished work, so the returned Add, Remove,
+// Replicas and Weights include the inherited entries.
 func (p *Placement) Changes() []Change {
 	out := slices.Clone(p.History)
 	if p.Running != nil {
@@ -238,6 +239,7 @@ func (p *Placement) Changes() []Change {
 			ch.Add = withInherited(ch.Add, before.Add, named)
 			ch.Remove = withInherited(ch.Remove, before.Remove, named)
 			ch.Replicas = countsWith(ch.Replicas, before.Replicas)
+			ch.Weights = weightsWith(ch.Weights, before.Weights)
 		}
 	}
 	slices.Reverse(out)
@@ -364,6 +366,7 @@ func (p *draft) abort(ref ChangeRef) Result {
 		return isNamed || m.State == Joining || m.State == Leaving // the history may have lost their change
 	})...)
 	p.Target = p.Base
+	p.adoptWeights(p.Base)
 	p.start(nil)
 	return Result{ID: ch.ID}
 }

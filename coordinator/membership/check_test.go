@@ -154,6 +154,11 @@ func consistent(t failer, p membership.Placement) {
 	case len(p.History) > membership.MaxHistory:
 		t.Fatalf("%d changes are kept", len(p.History))
 	}
+	for _, x := range p.Target {
+		if m, _ := p.Member(x.ID); m.Weight != x.Weight {
+			t.Fatalf("%s has the weight %d, but %d in the target", m.ID, m.Weight, x.Weight)
+		}
+	}
 	for _, r := range p.Reports {
 		if m, ok := p.Member(r.Member); r.StageBegan != p.StageBegan || ok && m.Incarnation != r.Incarnation {
 			t.Fatalf("report %+v is kept in the stage that began at version %d, %s has incarnation %x",
@@ -175,14 +180,15 @@ func consistent(t failer, p membership.Placement) {
 	serving(t, p)
 }
 
-// isOneStep reports whether an heir takes the place of one member, or members only leave, which
-// those that are down may do together.
+// isOneStep reports whether an heir takes the place of one member, or one gets a new weight, or members only
+// leave, which those that are down may do together.
 func isOneStep(p membership.Placement) bool {
 	absent := func(set, from []ring.Member) []ring.Member {
 		return slices.DeleteFunc(slices.Clone(set), func(m ring.Member) bool { return slices.Contains(from, m) })
 	}
 	joiners, leavers := absent(p.Next, p.Base), absent(p.Base, p.Next)
-	return len(joiners) == 0 || len(joiners) == 1 && len(leavers) == 1 && joiners[0].Succeeds(leavers[0])
+	isPair := len(joiners) == 1 && len(leavers) == 1
+	return len(joiners) == 0 || isPair && (joiners[0].Succeeds(leavers[0]) || joiners[0].ID == leavers[0].ID)
 }
 
 // serving checks the stage switch, in which each write also needs a majority of the next set. No

@@ -229,7 +229,7 @@ func (x *proposal) downReceivers() (out []string) {
 	}
 	removesRanges := slices.ContainsFunc(x.c.Remove, func(id string) bool { return In(x.p.Target, id) && In(x.p.Base, id) })
 	down := idsOf(x.p.Members, func(m Member) bool { return m.Down && !m.GivenUp && In(x.p.Base, m.ID) && In(x.target, m.ID) })
-	if !removesRanges || len(down) == 0 {
+	if !removesRanges && len(x.c.Weights) == 0 || len(down) == 0 {
 		return out
 	}
 	awaited := x.awaitedWhileDown()

@@ -35,6 +35,7 @@ type Command struct {
 	Delivery    *DeliveryCommand `json:",omitempty"`
 	Trial       *Trial           `json:",omitempty" since:"2"`
 	Rebuilt     *Build           `json:",omitempty" since:"2"` // ends the rebuild of an index
+	Steer       *Steer           `json:",omitempty" since:"5"`
 }
 
 // Init names the cluster and sets the parameters of its ring. Only the first Init takes effect.
@@ -79,15 +80,16 @@ type Register struct {
 	Types []Type
 }
 
-// ChangeCommand submits a change of the members or the replica counts. With Retarget, it replaces
-// the running change. It must name a member or a replica count, unless it only moves
+// ChangeCommand submits a change of the members, their weights or the replica counts. With Retarget,
+// it replaces the running change. It must name one of these, unless it only moves
 // single-replica keys off a member that is back (Release).
 type ChangeCommand struct {
 	Add, Remove  []string
 	Members      []string // the whole target, sorted; nil differs from empty; see Resolve
-	Automatic    bool     `json:",omitempty"` // the leader has decided it; see heal.go
-	UntilRestart bool     `json:",omitempty"` // see EventShutdown
-	Replicas     []Count  `json:",omitempty"` // new replica counts, sorted by type
+	Automatic    bool     `json:",omitempty"`           // the leader has decided it; see heal.go
+	UntilRestart bool     `json:",omitempty"`           // see EventShutdown
+	Replicas     []Count  `json:",omitempty"`           // new replica counts, sorted by type
+	Weights      []Weight `json:",omitempty" since:"5"` // new weights, sorted by member
 	// Release asks to move the keys of kept members that are back (see Kept). Every change also
 	// does this at its end.
 	Release       bool   `json:",omitempty"`

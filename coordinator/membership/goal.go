@@ -61,7 +61,7 @@ func (p *Placement) Goal(id string) (admin.Goal, bool) {
 // returns what is still pending, and what will not happen any more. Each is "" if there is nothing.
 // last is the newest change that has continued it.
 func (p *Placement) compareRequest(own, last Change) (pending, undone string) {
-	add, remove, counts := own.Add, p.removedBy(own), own.Replicas
+	add, remove, counts, weights := own.Add, p.removedBy(own), own.Replicas, own.Weights
 	switch {
 	case own.Members != nil:
 		// The request names the whole ring, including the members that were on it already.
@@ -70,6 +70,7 @@ func (p *Placement) compareRequest(own, last Change) (pending, undone string) {
 		add = difference(add, last.Add)
 		remove = difference(remove, last.Remove)
 		counts = difference(counts, last.Replicas)
+		weights = difference(weights, last.Weights)
 	}
 	wanted := p.Wanted()
 	for _, id := range add {
@@ -86,6 +87,11 @@ func (p *Placement) compareRequest(own, last Change) (pending, undone string) {
 		}
 		if In(p.Base, id) {
 			pending = cmp.Or(pending, "member "+id+" stays in place of a member that is down")
+		}
+	}
+	for _, w := range weights {
+		if !p.hasWeight(w) {
+			return "", fmt.Sprintf("the weight of member %s is no longer meant to be %d", w.Member, w.Weight)
 		}
 	}
 	for _, c := range counts {

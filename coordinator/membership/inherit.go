@@ -23,7 +23,7 @@ func (p *Placement) assignTokens(target []ring.Member, c ChangeCommand) {
 		isTaken[m.Seed()] = true
 		switch i := slices.IndexFunc(target, func(x ring.Member) bool { return x.ID == m.ID }); {
 		case i >= 0:
-			target[i] = m
+			target[i].TokenSeed = m.TokenSeed
 		case !p.swapSavesCopies(m):
 		case p.isDown(m.ID):
 			dead = append(dead, m)
@@ -93,13 +93,13 @@ func (p *Placement) swapSavesCopies(old ring.Member) bool {
 func (p *Placement) WhyNoSwap(target []ring.Member) string {
 	var leavers, joiners []string
 	hasFittingPair := false
-	hasOldTokens := func(m ring.Member) bool { return slices.ContainsFunc(p.Base, m.Succeeds) }
+	hasOldTokens := func(m ring.Member) bool { return In(p.Base, m.ID) || slices.ContainsFunc(p.Base, m.Succeeds) }
 	unpaired := slices.DeleteFunc(slices.Clone(target), hasOldTokens)
 	for _, m := range unpaired {
 		joiners = append(joiners, m.ID)
 	}
 	for _, old := range p.Base {
-		if slices.ContainsFunc(target, old.Succeeds) || !p.swapSavesCopies(old) { // one that stays succeeds itself
+		if In(target, old.ID) || slices.ContainsFunc(target, old.Succeeds) || !p.swapSavesCopies(old) {
 			continue
 		}
 		leavers = append(leavers, old.ID)

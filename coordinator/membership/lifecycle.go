@@ -3,6 +3,7 @@ package membership
 import (
 	"slices"
 
+	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
 
@@ -199,6 +200,7 @@ type Departure struct {
 	Nonce       uint64 `json:"nonce,omitempty"`
 	Cause       Cause  `json:"cause,omitempty"`
 	Drained     bool   `json:"drained,omitempty"`
+	Weight      int    `json:"weight,omitempty" since:"5"`
 }
 
 // MaxDeparted is the maximum length of Placement.Departed. A member whose record was evicted
@@ -214,7 +216,7 @@ func (p *Placement) Record(id string) (Member, bool) {
 	if i := findDeparted(p.Departed, id); i >= 0 {
 		d := p.Departed[i]
 		return Member{ID: id, Incarnation: d.Incarnation, Start: d.Start, Nonce: d.Nonce,
-			State: Left, Cause: d.Cause, Drained: d.Drained, Down: true}, true
+			State: Left, Cause: d.Cause, Drained: d.Drained, Weight: d.Weight, Down: true}, true
 	}
 	return p.Member(id)
 }
@@ -284,7 +286,11 @@ func (p *draft) unregister(c Unregister) Result {
 	p.Pins = slices.DeleteFunc(slices.Clone(p.Pins), func(x Pin) bool { return x.Member == m.ID })
 	p.Members = slices.Delete(slices.Clone(p.Members), i, i+1)
 	p.pruneTypes()
-	p.Departed = append(slices.Clone(p.Departed), Departure{m.ID, m.Incarnation, m.Start, m.Nonce, m.Cause, m.Drained})
+	d := Departure{Member: m.ID, Incarnation: m.Incarnation, Start: m.Start, Nonce: m.Nonce, Cause: m.Cause, Drained: m.Drained}
+	if p.Cluster() >= upgrade.Steering {
+		d.Weight = m.Weight
+	}
+	p.Departed = append(slices.Clone(p.Departed), d)
 	if len(p.Departed) > MaxDeparted {
 		// Never evict the new record: its process may not know yet that it has left.
 		// Evict those with CauseDown last: without its record, a member would return as a standby.

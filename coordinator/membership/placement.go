@@ -82,6 +82,7 @@ type Placement struct {
 	// entry sets it. See package upgrade.
 	ClusterVersion int      `json:"cluster_version,omitempty"`
 	Delivery       Delivery `json:"delivery,omitzero"`
+	Steering       Steering `json:"steering,omitzero" since:"5"`
 	// Schemas maps an actor type to the schema version that members may write. Types at version 0
 	// are omitted.
 	Schemas map[string]int `json:"schemas,omitempty"`
@@ -114,7 +115,7 @@ func (p *Placement) Member(id string) (Member, bool) {
 // Owner returns the member of a replica set that owns the set's keys of the given type. Candidates
 // are the members that may run the type and are neither down nor refilling. The owner is the first
 // candidate in phase Serving or, failing that, the first candidate. Owner returns "" if there is
-// no candidate.
+// no candidate. It ignores p.Steering; see OwnerAt.
 func (p *Placement) Owner(typ string, set []string) string {
 	owner := ""
 	lag := p.ownerLag(typ, set)

@@ -74,7 +74,7 @@ func TestRandomOutagesKeepZones(t *testing.T) {
 	})
 }
 
-// TestRandomReplacements replaces members, while they fail and return, and operators and the leader
+// TestRandomReplacements replaces and reweighs members, while they fail and return, and operators and the leader
 // retarget and abort. Few of the logs of TestRandomCommands have enough members for a swap.
 func TestRandomReplacements(t *testing.T) {
 	ids := []string{"a", "b", "c", "d", "e", "f", "g", "a#2"} // the last is also a seed of a
@@ -101,7 +101,13 @@ func TestRandomReplacements(t *testing.T) {
 
 // disturbReplacements adds the entries of one random event.
 func (l *log) disturbReplacements(ids []string) {
-	switch rapid.IntRange(0, 9).Draw(l.t, "event") {
+	switch rapid.IntRange(0, 11).Draw(l.t, "event") {
+	case 10:
+		w := membership.Weight{Member: rapid.SampledFrom(ids).Draw(l.t, "reweighed"), Weight: rapid.IntRange(1, 3).Draw(l.t, "weight")}
+		l.add(membership.Command{Change: &membership.ChangeCommand{Weights: []membership.Weight{w}, Retarget: l.p.Running != nil,
+			Accept: membership.WarningsExcept()}})
+	case 11:
+		l.add(membership.Command{Steer: &membership.Steer{Cordon: rapid.SampledFrom(ids).Draw(l.t, "cordoned")}})
 	case 0, 1:
 		members := rapid.SliceOfNDistinct(rapid.SampledFrom(ids), 4, 6, rapid.ID).Draw(l.t, "target")
 		l.add(membership.Command{Change: &membership.ChangeCommand{Members: members, Retarget: true, Accept: membership.WarningsExcept()}})

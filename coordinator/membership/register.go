@@ -85,6 +85,10 @@ func (p *Placement) IsBanned(id string, incarnation uint64) bool {
 }
 
 func (p *draft) register(c Register) Result {
+	old, _ := p.Record(c.Member.ID)
+	if p.KeepsWeight(old) {
+		c.Member.Weight = old.Weight
+	}
 	m := c.Member
 	if r := p.checkRegistration(c); r.Code != CodeOK {
 		return r
@@ -99,7 +103,6 @@ func (p *draft) register(c Register) Result {
 	for _, t := range c.Types {
 		p.recordFields(t)
 	}
-	old, _ := p.Record(m.ID)
 	m = p.registered(old, m)
 	switch {
 	case !listed:

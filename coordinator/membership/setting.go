@@ -1,6 +1,13 @@
 package membership
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
+
+// maxSettings limits Placement.Settings. Only the settings of single members and keys are evicted. A
+// request for one of them that is delayed past so many others can change an owner, but no data.
+const maxSettings = 64
 
 // SettingChange records the revision at which a setting has changed.
 type SettingChange struct {
@@ -24,6 +31,8 @@ func (c Command) Setting() string {
 		return "messages pause"
 	case c.Upgrade != nil && c.Upgrade.DropIndex != "":
 		return "unique indexes"
+	case c.Steer != nil:
+		return c.Steer.setting()
 	}
 	return ""
 }
@@ -41,6 +50,10 @@ func (p *draft) orderSetting(c Command, r Result) Result {
 			"run the command again if you still want it", name, p.Settings[i].Revision, c.Seen)
 	}
 	others := slices.DeleteFunc(slices.Clone(p.Settings), isSame)
+	if len(others) >= maxSettings {
+		oldest := slices.IndexFunc(others, func(x SettingChange) bool { return strings.HasPrefix(x.Name, steeringPrefix) })
+		others = slices.Delete(others, oldest, oldest+1)
+	}
 	p.Settings = append(others, SettingChange{name, p.Revision + 1})
 	return r
 }

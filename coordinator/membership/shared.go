@@ -7,9 +7,11 @@ import (
 
 // The engine uses these types too, so package view defines and documents them.
 type (
-	Stage = view.Stage
-	Kept  = view.Kept
-	What  = view.What
+	Stage      = view.Stage
+	Kept       = view.Kept
+	What       = view.What
+	Steering   = view.Steering
+	Preference = view.Preference
 )
 
 // The values of Stage and What.
@@ -34,6 +36,7 @@ type (
 	Change   = admin.Change
 	Outcome  = admin.Outcome
 	Count    = admin.Count
+	Weight   = admin.Weight
 	Limits   = admin.TransferLimits
 	Ban      = admin.Ban
 	Loss     = admin.Loss

@@ -8,7 +8,7 @@ import (
 )
 
 // Resolve returns c with the Add and Remove that lead to c.Members, and without the replica counts
-// that already apply or are planned. It returns c itself if c.Members is nil.
+// and weights that already apply or are planned. It returns c itself if c.Members is nil.
 func Resolve(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 	switch {
 	case c.Members == nil:
@@ -43,12 +43,15 @@ func Resolve(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 		_, isRegistered := p.Replicas[x.Type]
 		return isRegistered && p.Count(x.Type) == x.Replicas
 	})
+	c.Weights = slices.DeleteFunc(slices.Clone(c.Weights), func(w Weight) bool { return slices.Contains(c.Members, w.Member) && p.hasWeight(w) })
 	c.Retarget = c.Retarget && p.Running != nil // a repetition may come after the change has ended
 	return c, Result{}
 }
 
-// IsEmpty reports whether a resolved change adds no member, removes none, and sets no count.
-func (c ChangeCommand) IsEmpty() bool { return len(c.Add)+len(c.Remove)+len(c.Replicas) == 0 }
+// IsEmpty reports whether a resolved change adds no member, removes none, and sets no count or weight.
+func (c ChangeCommand) IsEmpty() bool {
+	return len(c.Add)+len(c.Remove)+len(c.Replicas)+len(c.Weights) == 0
+}
 
 // events returns what a change means to the members that it adds, and to those that it removes.
 func (c ChangeCommand) events() (add, remove Event) {
@@ -67,7 +70,7 @@ func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 	// A change that names nothing still has work if it moves the keys of a kept member that is back.
 	releasesKeys := c.Release && p.Releasable()
 	if c.IsEmpty() && c.Members == nil && !releasesKeys {
-		return nil, invalid("the change is empty; name members to add or remove, or a replica count")
+		return nil, invalid("the change is empty; name members to add or remove, a weight, or a replica count")
 	}
 	c, r := withFounders(p, c)
 	if r.Code != CodeOK {
@@ -111,6 +114,9 @@ func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 			"keep or add a member without it", SetString(out))
 	}
 	slices.SortFunc(out, func(a, b ring.Member) int { return cmp.Compare(a.ID, b.ID) })
+	if r := p.setWeights(out, c.Weights); r.Code != CodeOK {
+		return nil, r
+	}
 	p.assignTokens(out, c)
 	return out, Result{}
 }

@@ -18,7 +18,7 @@ func (p *Placement) View() *view.Placement {
 		Base: p.Base, Next: p.Next, Target: p.Target, Ring: p.Ring, Replicas: p.Replicas,
 		Kept: p.Kept, NextKept: p.NextKept(), NoSingles: !p.Single, SumKey: p.SumKey,
 		Rate: p.Limits.Rate, CPUPercent: p.Limits.CPUPercent, Lost: p.LostAt(),
-		Delivery: p.Delivery.View(),
+		Delivery: p.Delivery.View(), Steering: p.Steering,
 	}
 	if p.Shift != nil { // no other step changes a replica count
 		v.NextReplicas = p.NextReplicas()
@@ -91,6 +91,7 @@ func FromView(p Placement, v *view.Placement) Placement {
 	p.Replicas = v.Replicas
 	p.Single = !v.NoSingles
 	p.Kept = v.Kept
+	p.Steering = v.Steering
 	p.Delivery.ImportsUntil = v.Delivery.ImportsUntil
 	p.Limits.Rate = v.Rate
 	p.Limits.CPUPercent = v.CPUPercent

@@ -177,14 +177,30 @@ func (p *placement) sets(t ring.Token, w replicaCounts) (s, sn []string) {
 	return s, s
 }
 
+// ownerTerms is what the owner of a key depends on, besides its replica set. The zero value stands for
+// most keys.
+type ownerTerms struct {
+	typ       string // "" if all members can run it
+	preferred string // see view.Steering
+}
+
+// termsOf returns the ownerTerms of a key with the token t.
+func (p *placement) termsOf(t ring.Token, typ string) ownerTerms {
+	terms := ownerTerms{preferred: p.Steering.Preferred(t)}
+	if _, partly := p.partialTypes[typ]; partly {
+		terms.typ = typ
+	}
+	return terms
+}
+
 // owner selects the owner from the replica set s. Candidates are the members that are neither down
-// nor refilling and can run the type. It returns the first candidate that is not starting or
-// stopping, or else the first candidate, or "" if there is none.
-func (p *placement) owner(s []string, typ string) string {
+// nor refilling and can run the type, in the order of the steering. It returns the first candidate
+// that is not starting or stopping, or else the first candidate, or "" if there is none.
+func (p *placement) owner(s []string, terms ownerTerms) string {
 	owner := ""
-	for _, id := range s {
+	for _, id := range p.Steering.Order(s, terms.preferred) {
 		m, ok := p.Member(id)
-		if !ok || m.Down || m.Refilling || !p.canRun(m, typ, s) {
+		if !ok || m.Down || m.Refilling || !p.canRun(m, terms.typ, s) {
 			continue
 		}
 		if !m.Yields {
@@ -242,8 +258,11 @@ func equalSets(a, b []string) bool {
 func needsNoAction(old, p *protocol.Placement) bool {
 	return old.Version == p.Version && old.Rate == p.Rate && slices.Equal(old.Members, p.Members) &&
 		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) &&
-		sameTypes(old, p)
+		sameTypes(old, p) && sameSteering(old, p)
 }
+
+// sameSteering reports whether the cordons and preferred owners have not changed between two placements.
+func sameSteering(a, b *protocol.Placement) bool { return a.Steering.Revision == b.Steering.Revision }
 
 // sameIncarnations reports whether two placements have the same members with the same
 // incarnations.
@@ -260,7 +279,7 @@ func (p *placement) sameOwners(old *placement) bool {
 	}
 	return !p.skippedVersions && !p.layoutChanged && p.sameIncarnations && p.base == old.base &&
 		maps.Equal(p.Replicas, old.Replicas) && slices.Equal(p.Members, old.Members) &&
-		sameTypes(p.Placement, old.Placement)
+		sameTypes(p.Placement, old.Placement) && sameSteering(p.Placement, old.Placement)
 }
 
 // sameQuorums reports whether activations can continue unchanged after old, the previous
@@ -287,7 +306,8 @@ func (p *placement) sameSweep(old *placement) bool {
 
 // sameHolders reports whether the holders are as eligible to own keys as under old.
 func (p *placement) sameHolders(old *placement) bool {
-	return slices.Equal(p.holders(), old.holders()) && sameTypes(p.Placement, old.Placement)
+	return slices.Equal(p.holders(), old.holders()) && sameTypes(p.Placement, old.Placement) &&
+		sameSteering(p.Placement, old.Placement)
 }
 
 // holders returns this member and those that are in replica sets on Base. The others own no key, and

@@ -17,7 +17,7 @@ type cluster struct {
 	gen       uint64                  // generation; incremented whenever keys may have moved
 	hist      []*placement            // adopted placements, oldest first; the last is the current one
 	arcs      arcs                    // locations by token range, cached for generation gen
-	known     map[typePlace]*location // locations that depend on the type or pinned member, for gen
+	known     map[keyPlace]*location  // locations that depend on more than the token range, for gen
 	recent    [recentPlaces]*location // interned locations, by a hash of their replica sets
 	rings     []*ring.Ring            // the distinct rings in hist, and those of later steps
 	links     links
@@ -31,7 +31,7 @@ type cluster struct {
 }
 
 func newCluster(e *env) *cluster {
-	return &cluster{env: e, peers: map[string]*peer{}, known: map[typePlace]*location{}}
+	return &cluster{env: e, peers: map[string]*peer{}, known: map[keyPlace]*location{}}
 }
 
 // enter makes v the current placement, unless it is outdated or invalid. It reports whether
@@ -94,7 +94,7 @@ type location struct {
 	base, joint []string
 	next        []string // replica set on Next, in any stage
 	up          []string // members of s that are neither down nor refilling
-	owner       string   // the best member of up that can run the key's type, or ""; see ownerBy
+	owner       string   // the best member of up that can run the key's type, or ""; see currentOwner
 	inBase      bool     // this member is in s
 	counts      bool     // this member is in s or sn, so it counts towards quorums
 	staysHere   bool     // this member is in a replica set on Base, on Next, or on a later ring of the change
@@ -129,7 +129,7 @@ func (c *cluster) intern(p location) *location {
 	recent := &c.recent[mix(h)%recentPlaces]
 	if *recent == nil || !p.sameSets(*recent) {
 		q := p // a copy, so that only a miss allocates
-		c.derive(&q, "")
+		c.derive(&q, ownerTerms{})
 		*recent = &q
 	}
 	return *recent
@@ -137,11 +137,11 @@ func (c *cluster) intern(p location) *location {
 
 // derive computes from the replica sets of p which replicas are up, which one is the owner, and
 // whether this member is among them.
-func (c *cluster) derive(p *location, typ string) {
+func (c *cluster) derive(p *location, terms ownerTerms) {
 	p.inBase = slices.Contains(p.base, c.env.cfg.Self)
 	p.counts = p.inBase || slices.Contains(p.joint, c.env.cfg.Self)
 	p.up = c.placement.up(p.base)
-	p.owner, _ = c.ownerBy(&c.links, p, typ)
+	p.owner = c.currentOwner(p, terms)
 }
 
 // listRings collects the distinct rings of the current and recent placements in c.rings. The list
@@ -273,7 +273,30 @@ func (c *cluster) placeKey(t ring.Token, k protocol.Key) *location {
 	if w.base == Pinned {
 		return c.placePinned(k)
 	}
-	return c.placeForType(c.placeToken(t, w), k.Type)
+	return c.placeWith(c.placeToken(t, w), c.placement.termsOf(t, k.Type))
+}
+
+// keyPlace is the key of cluster.known. It identifies the keys with the same ownerTerms, either in one
+// token range or pinned to one member.
+type keyPlace struct {
+	arc    *location
+	member string
+	terms  ownerTerms
+}
+
+// placeWith returns p with the owner for the given terms. The result is cached, so that the keys of
+// a token range share it.
+func (c *cluster) placeWith(p *location, terms ownerTerms) *location {
+	if terms == (ownerTerms{}) {
+		return p
+	}
+	at := keyPlace{arc: p, terms: terms}
+	if c.known[at] == nil {
+		q := *p
+		q.owner = c.currentOwner(p, terms)
+		c.known[at] = &q
+	}
+	return c.known[at]
 }
 
 // Pinned is the special replica count that marks an actor type as having pinned keys. A pinned key
@@ -284,7 +307,7 @@ const Pinned = -1
 // placePinned returns the replica set and owner of a pinned key. All keys of a type that are
 // pinned to the same member share one cached result.
 func (c *cluster) placePinned(k protocol.Key) *location {
-	at := typePlace{typ: k.Type, member: protocol.PinnedTo(k)}
+	at := keyPlace{member: protocol.PinnedTo(k), terms: ownerTerms{typ: k.Type}}
 	if p := c.known[at]; p != nil {
 		return p
 	}
@@ -306,7 +329,7 @@ func (c *cluster) pinnedTo(id, typ string) *location {
 	p.joint = p.base
 	p.next = p.base
 	p.staysHere = len(p.base) > 0 && id == c.env.cfg.Self
-	c.derive(p, typ)
+	c.derive(p, ownerTerms{typ: typ})
 	// The key never moves, so its fence is the last version at which its member may have lost its
 	// data.
 	for i := len(c.hist) - 1; i > 0; i-- {
@@ -400,13 +423,14 @@ func (c *cluster) formerOwner(s *slot) string {
 // ownerThen returns the owner of a key under an earlier placement h and earlier reachability l.
 func (c *cluster) ownerThen(h *placement, l *links, s *slot) string {
 	w := replicaCountsOf(h.Placement, s.id.Type)
+	terms := h.termsOf(s.token, s.id.Type)
 	if l.isHealthy() {
-		return h.owner(h.now.Replicas(s.token, w.base), s.id.Type)
+		return h.owner(h.now.Replicas(s.token, w.base), terms)
 	}
-	p := &location{} // has only what ownerBy needs
+	p := &location{} // has only what bestFit needs
 	p.base, p.joint = h.sets(s.token, w)
-	p.up = h.up(p.base)
-	o, how := c.ownerBy(l, p, s.id.Type)
+	p.up = h.Steering.Order(h.up(p.base), terms.preferred)
+	o, how := c.bestFit(l, p, p.up, s.id.Type)
 	if o == c.env.cfg.Self && how >= fitNoMajority { // this member was cut off, so another one owned the key
 		for _, id := range p.up {
 			if id != c.env.cfg.Self {

@@ -137,7 +137,7 @@ func (c *Core) Explain(k protocol.Key) Explanation {
 	e.Base = p.base
 	e.Next = p.next
 	e.Stays = p.staysHere
-	e.Destination = c.cluster.placement.owner(p.next, k.Type)
+	e.Destination = c.cluster.placement.owner(p.next, c.cluster.placement.termsOf(s.token, k.Type))
 	e.Copy = protocol.CopyMeta{Promised: c.copies.effective(s), Stamp: s.stamp}
 	e.Pages = s.pages.Len()
 	e.Filled = c.cluster.registered() && c.receiver.filledKey(s)

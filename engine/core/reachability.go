@@ -65,7 +65,7 @@ func (l *links) reachesMajority(id string, set []string) bool {
 }
 
 // fitness ranks the candidates for owning a key; lower is better. Ties go to the member that comes
-// first in the replica set.
+// first in the order of the steering.
 type fitness int
 
 const (
@@ -122,14 +122,20 @@ func (c *cluster) fitness(l *links, m *protocol.MemberInfo, p *location) fitness
 	return fit
 }
 
-// ownerBy returns the owner of a key under the reachability view l, and that owner's fitness. typ
-// is the key's type, or "" if all members can run it.
-func (c *cluster) ownerBy(l *links, p *location, typ string) (owner string, how fitness) {
-	if l.isHealthy() {
-		return c.placement.owner(p.base, typ), fit
+// currentOwner returns the owner of a key under the present placement and reachability.
+func (c *cluster) currentOwner(p *location, terms ownerTerms) string {
+	if c.links.isHealthy() {
+		return c.placement.owner(p.base, terms)
 	}
+	owner, _ := c.bestFit(&c.links, p, c.placement.Steering.Order(p.up, terms.preferred), terms.typ)
+	return owner
+}
+
+// bestFit returns the first of the candidates that is fittest to own a key of a type under the
+// reachability view l, and its fitness.
+func (c *cluster) bestFit(l *links, p *location, candidates []string, typ string) (owner string, how fitness) {
 	how = fitUnreachable + 1
-	for _, id := range p.up {
+	for _, id := range candidates {
 		m, _ := c.placement.Member(id)
 		if f := c.fitness(l, &m, p); f < how && c.placement.canRun(m, typ, p.base) {
 			owner = id

@@ -86,31 +86,6 @@ func (p *placement) canRun(m protocol.MemberInfo, typ string, set []string) bool
 	return all[m.Types].MayOwn && all[m.Types].SchemaLag == view.OwnerLag(lags)
 }
 
-// typePlace is the key for caching owners that depend on the actor type (cluster.known). It
-// identifies the keys of one type, either in one token range or pinned to one member.
-type typePlace struct {
-	arc    *location
-	typ    string
-	member string
-}
-
-// placeForType returns p with an owner that can run the given type, if only some members can. For
-// other types it returns p unchanged. Any member may hold copies. The result is cached, so that
-// the keys of a token range share it.
-func (c *cluster) placeForType(p *location, typ string) *location {
-	if _, partly := c.placement.partialTypes[typ]; !partly {
-		return p
-	}
-	if q := c.known[typePlace{arc: p, typ: typ}]; q != nil {
-		return q
-	}
-	q := new(location)
-	*q = *p
-	q.owner, _ = c.ownerBy(&c.links, p, typ)
-	c.known[typePlace{arc: p, typ: typ}] = q
-	return q
-}
-
 // missingTypeReason returns the error text for a key that has no owner because none of its live
 // replicas can run its type. It returns "" if that is not the cause.
 func (c *cluster) missingTypeReason(k protocol.Key, p *location) string {

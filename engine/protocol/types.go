@@ -26,7 +26,10 @@ func (k Key) Token() ring.Token {
 
 // Hashed formats the key as its type and token. Log output uses this form, because key names may
 // contain personal data. `cluster ring locate` shows the token of a key.
-func (k Key) Hashed() string { return fmt.Sprintf("%s/#%016x", k.Type, uint64(k.Token())) }
+func (k Key) Hashed() string { return HashedKey(k.Type, k.Token()) }
+
+// HashedKey is Key.Hashed for the key of a type that has the token t.
+func HashedKey(typ string, t ring.Token) string { return fmt.Sprintf("%s/#%016x", typ, uint64(t)) }
 
 // Epoch identifies one activation of a key, like a Paxos ballot. Version is the placement version
 // when the activation first asked for promises (Prepare). Member is the owner, and Number is a

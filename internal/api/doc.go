@@ -22,6 +22,7 @@
 // Each other file contains the handlers of one group of routes, and the client's methods for them:
 //
 //	cluster.go, recovery.go                   members and changes; declared losses and recovery
+//	steer.go                                  cordons, and the owners of single keys
 //	overview.go, events.go, allowed.go        the console's overview; the event log; a caller's rights
 //	actors.go, builtin.go, batches.go         calls; the built-in types; batches
 //	catalog.go, types.go, states.go           the types of a cluster; their methods; stored states

@@ -22,6 +22,7 @@ var (
 	messagesTag  = tag{"Messages", "Durable messages that wait, and dead letters."}
 	statusTag    = tag{"Status", "Probes, metrics, and the state of the cluster."}
 	changesTag   = tag{"Membership", "Form a cluster, and change its members."}
+	loadTag      = tag{"Load", "See which member is hot or full, and choose the owners of keys."}
 	upgradesTag  = tag{"Upgrades", "The versions of the cluster and of actor types."}
 	snapshotsTag = tag{"Snapshots", "Backup and restore."}
 	recoveryTag  = tag{"Recovery", "Continue after the loss of copies, or of the Raft quorum."}
@@ -38,6 +39,7 @@ var (
 	seenParameter    = optional("seen_revision", "integer", "The revision of the current placement before the first attempt. "+
 		"The request is refused if its setting has changed since, so that a delayed attempt cannot undo a later request.")
 	typeParameter    = required("type", "string", "The actor type.")
+	memberParameter  = required("member", "string", "The ID of the member.")
 	afterParameter   = optional("after", "string", "Only keys after this one.")
 	prefixParameter  = optional("prefix", "string", "Only keys with this prefix.")
 	entriesParameter = optional("entries", "boolean", "false: leave out the entries of maps, lists and blobs.")
@@ -111,11 +113,6 @@ var (
 		pattern: "GET /v1/overview", name: "getOverview", right: Read, tag: statusTag,
 		summary: "What the members are doing: their load, busy keys, keys that wait, the running change and " +
 			"events. It is at most a second old.",
-	})
-	GetUsage = jsonRoute((*clusterHandlers).usage, route{
-		pattern: "GET /v1/usage", name: "getUsage", right: Read, tag: statusTag,
-		summary: "The work and the data of each member, by type and key, beside its fair shares",
-		query:   timeoutOnly,
 	})
 	_ = jsonRoute((*actorHandlers).allowed, route{
 		pattern: "GET /v1/allowed", name: "getAllowed", right: Read, tag: statusTag,
@@ -280,6 +277,38 @@ var (
 		pattern: "POST /v1/operator/recovery", name: "recover", right: Operate, tag: recoveryTag,
 		summary: "Rebuild the Raft log from the members that are left",
 		query:   timeoutOnly,
+	})
+)
+
+// The load of the members.
+var (
+	GetUsage = jsonRoute((*clusterHandlers).usage, route{
+		pattern: "GET /v1/usage", name: "getUsage", right: Read, tag: loadTag,
+		summary: "The work and the data of each member, by type and key, beside its fair shares",
+		query:   timeoutOnly,
+	})
+	cordon = jsonRoute((*clusterHandlers).cordon, route{
+		pattern: "POST /v1/members:cordon", name: "cordonMember", right: Operate, tag: loadTag,
+		summary: "Let a member own a key only if no other replica can",
+		query:   []parameter{memberParameter, timeoutParameter},
+		retry:   retrySetting,
+	})
+	uncordon = jsonRoute((*clusterHandlers).uncordon, route{
+		pattern: "POST /v1/members:uncordon", name: "uncordonMember", right: Operate, tag: loadTag,
+		summary: "Let a cordoned member own its keys again",
+		query:   []parameter{memberParameter, timeoutParameter},
+		retry:   retrySetting,
+	})
+	setOwner = jsonRoute((*clusterHandlers).setOwner, route{
+		pattern: "POST /v1/owners:set", name: "setOwner", right: Operate, tag: loadTag,
+		summary: "Name the replica that should own a key",
+		query: []parameter{
+			typeParameter,
+			required("key", "string", "The key."),
+			optional("member", "string", "The replica. Without it, the cluster chooses the owner again."),
+			timeoutParameter,
+		},
+		retry: retrySetting,
 	})
 )
 

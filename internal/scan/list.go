@@ -221,7 +221,7 @@ func (r *Scanner) items(ctx context.Context, c *listAttempt, q listQuery, names 
 		out[i].Key = name
 		sets := c.replicaSets(k)
 		if len(sets) > 0 {
-			out[i].Member = c.placement.Owner(q.Type, sets[0])
+			out[i].Member = c.placement.OwnerAt(k.Token(), q.Type, sets[0])
 		}
 		found[i].position.Key = k
 		found[i].agreed, found[i].member = c.agreed(name, sets)

@@ -48,6 +48,8 @@ type Status struct {
 	StoreMissing []string `json:"store_missing,omitempty"`
 	// Away lists the members that have left, but return to the ring when they are started again.
 	Away []string `json:"away,omitempty"`
+	// Cordoned lists the members that own a key only if no other replica can.
+	Cordoned []string `json:"cordoned,omitempty"`
 	// HeldBack is an automatic change that the leader does not submit, because it fails a check.
 	HeldBack membership.HeldBack `json:"held_back,omitzero"`
 	// Conflicts lists the members of other clusters that the queried member has encountered in the
@@ -65,7 +67,7 @@ func (r *Reporter) Status(ctx context.Context, activity admin.Overview) Status {
 		Version: p.Version, Stage: p.Stage.String(),
 		Leader: raft.LeaderID, Checks: r.Member.Ready(ctx), Ready: true, Members: len(p.Members),
 		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{},
-		Conflicts: r.Conflicts(), Away: AwayMembers(p), HeldBack: p.HeldBack}
+		Conflicts: r.Conflicts(), Away: AwayMembers(p), Cordoned: p.Steering.Cordoned, HeldBack: p.HeldBack}
 	out.Forming = raft.HasState && raft.ClusterID == ""
 	u := p.Upgrade()
 	out.Cluster = u.Version

@@ -9,6 +9,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/engine/protocol"
 	"chainmail/internal/plural"
 	"chainmail/ring"
 )
@@ -71,11 +72,18 @@ func (r *Reporter) Changed() {
 		if p.At != 0 {
 			at = time.UnixMilli(p.At)
 		}
-		for _, text := range differences(e.last, p) {
-			e.add(at, p.Version, text)
+		log := func(text string) {
 			if !at.Before(r.Began) {
 				r.Logger.Info("the cluster has changed", "version", p.Version, "event", text)
 			}
+		}
+		for _, text := range differences(e.last, p) {
+			e.add(at, p.Version, text)
+			log(text)
+		}
+		for _, x := range changedPreferences(e.last, p) {
+			e.add(at, p.Version, describeMove(x.Type+"/"+x.Key, x))
+			log(describeMove(protocol.HashedKey(x.Type, x.Token), x)) // names of keys may be personal data
 		}
 		e.last = p
 	}
@@ -129,6 +137,12 @@ func differences(old, p *membership.Placement) (out []string) {
 	if p.RemovalsSuspended != old.RemovalsSuspended {
 		add("automatic removals are %s", map[bool]string{true: "suspended", false: "resumed"}[p.RemovalsSuspended])
 	}
+	for _, id := range without(p.Steering.Cordoned, old.Steering.Cordoned) {
+		add("member %s is cordoned", id)
+	}
+	for _, id := range without(old.Steering.Cordoned, p.Steering.Cordoned) {
+		add("member %s is no longer cordoned", id)
+	}
 	if p.Delivery.Paused != old.Delivery.Paused {
 		add("delivery of durable messages is %s", map[bool]string{true: "paused", false: "resumed"}[p.Delivery.Paused])
 	}
@@ -160,6 +174,33 @@ func differences(old, p *membership.Placement) (out []string) {
 		}
 	}
 	return out
+}
+
+// changedPreferences returns the preferences of p that old lacks, and those that p lacks without their members.
+func changedPreferences(old, p *membership.Placement) (out []membership.Preference) {
+	if old == nil || old.Steering.Revision == p.Steering.Revision {
+		return nil
+	}
+	for _, x := range p.Steering.Preferences {
+		if i, found := old.Steering.Find(x.Token); !found || old.Steering.Preferences[i] != x {
+			out = append(out, x)
+		}
+	}
+	for _, x := range old.Steering.Preferences {
+		if _, found := p.Steering.Find(x.Token); !found {
+			x.Member = ""
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
+// describeMove describes a result of changedPreferences, with the given text for its key.
+func describeMove(key string, x membership.Preference) string {
+	if x.Member == "" {
+		return "key " + key + " no longer has a preferred owner"
+	}
+	return "key " + key + " moves to member " + x.Member + ", because an operator has asked for that"
 }
 
 // restoresOnlyIn formats the restores that a has, and b lacks.
@@ -203,6 +244,9 @@ func describeStart(ch membership.Change) string {
 		if len(x) > 1 {
 			text += " " + x
 		}
+	}
+	for _, w := range ch.Weights {
+		text += " weight " + w.String()
 	}
 	if ch.By != "" {
 		text += ", by " + ch.By

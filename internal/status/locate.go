@@ -37,7 +37,8 @@ func (r *Reporter) Locate(typ, key string) (admin.Location, error) {
 		loc.Next = []string{id}
 		loc.Target = []string{id}
 	}
-	loc.Owner, loc.Destination = p.Owner(typ, loc.Replicas), p.Owner(typ, loc.Next)
+	loc.Owner = p.OwnerAt(tok, typ, loc.Replicas)
+	loc.Destination = p.OwnerAt(tok, typ, loc.Next)
 	return loc, nil
 }
 

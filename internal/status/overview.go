@@ -242,7 +242,8 @@ func (r *Reporter) ownership(p *membership.Placement) (c admin.Ownership, err er
 	owners := func(l ring.Layout, count int) (out []int) {
 		for i := range uint64(ownershipSamples) {
 			// Sample the middle of each part. Counting in half parts keeps 2^64 out of the formula.
-			out = append(out, index[p.Owner("", l.Replicas(ring.Token((2*i+1)*(1<<63/ownershipSamples)), count))])
+			t := ring.Token((2*i + 1) * (1 << 63 / ownershipSamples))
+			out = append(out, index[p.OwnerAt(t, "", l.Replicas(t, count))])
 		}
 		return out
 	}

@@ -239,6 +239,9 @@ func (l *problemList) addRing(f facts) {
 	if f.placement.RemovalsSuspended {
 		l.add(levelNotice, "automatic removals are suspended", "after the maintenance: cluster removals resume")
 	}
+	if len(f.Cordoned) > 0 {
+		l.add(levelNotice, subjectOf(f.Cordoned)+" cordoned", "after the maintenance: cluster uncordon "+f.Cordoned[0])
+	}
 	if len(f.Standbys) > 0 {
 		l.add(levelNotice, subjectOf(f.Standbys)+" down, and not on the ring", "cluster members")
 	}
@@ -470,6 +473,8 @@ func describeChange(ch membership.Change) string {
 		return "adding " + add
 	case remove != "":
 		return "removing " + remove
+	case len(ch.Weights) > 0:
+		return "changing weights: " + plural.List(membership.WeightTexts(ch.Weights), ", ")
 	}
 	return "changing the number of copies"
 }

@@ -146,6 +146,7 @@ func (r *Reporter) membersOf(ctx context.Context, p *membership.Placement) []adm
 		}
 		// All records come from the same placement, also those of members that are behind or silent.
 		s.Member = m
+		s.Cordoned = p.IsCordoned(m.ID)
 		s.Role = "none"
 		// The other member may be ahead of this one.
 		s.LogLag = servers.Applied - min(servers.Applied, s.Applied)

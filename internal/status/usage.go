@@ -67,7 +67,7 @@ func (r *Reporter) usage(ctx context.Context, p *membership.Placement, q usageRe
 func ownerWeights(p *membership.Placement) map[string]int {
 	weights := map[string]int{}
 	for _, x := range p.Base {
-		if m, _ := p.Member(x.ID); !m.Down && !m.Refilling {
+		if m, _ := p.Member(x.ID); !m.Down && !m.Refilling && !p.IsCordoned(m.ID) {
 			weights[x.ID] = x.Weight
 		}
 	}

@@ -149,3 +149,7 @@ const Codes = 5
 // AnnotatedMessages is the cluster version from which a message, an answer or a value in a run may begin with an
 // annotation, as a page does. An older member could not decode it.
 const AnnotatedMessages = 5
+
+// Steering is the cluster version from which the placement has cordons and preferred owners, and a change
+// can set weights. An older member would choose other owners, and could not apply these commands.
+const Steering = 5

@@ -18,7 +18,7 @@ var Features = []string{
 	3: "logs in the states of actors, and watches that get only the pages that have changed",
 	4: "restores that pause only their types, imports of any type, erasure, and smaller incremental snapshots",
 	5: "replacements that inherit tokens, cheaper moves and backups of busy keys, marks of erasures, " +
-		"messages that keep zones and types, " +
+		"messages that keep zones and types, cordons, new weights, moves of hot keys, " +
 		"offsets that are never issued twice, restores of removed types, and a record that backups are scheduled",
 }
 

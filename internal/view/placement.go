@@ -30,6 +30,7 @@ type Placement struct {
 	Types    []TypeSet      `json:"Types"` // the type sets that Members refer to
 	Kept     []Kept         `json:"Kept"`  // members that retain their single-replica keys
 	Delivery Delivery       `json:"Delivery,omitzero"`
+	Steering Steering       `json:"Steering,omitzero"`
 	// NoSingles is true if no single-replica key has ever been used, not even read. It is cleared
 	// through Raft before the first such use. From then on, handoff must also transfer the ranges
 	// of single-replica keys, because promises that one member made alone must move with its keys.

@@ -21,6 +21,7 @@
 //
 //	faults.go        lists all of them
 //	events.go        faults of links, disks and processes
+//	steering.go      cordons, owners that an operator names, and new weights
 //	clocks.go        wall clocks that jump by days
 //	suspensions.go   a member that returns with stopped clocks
 //	steps.go         draws and runs the steps

@@ -78,6 +78,12 @@ func (w injector) runEvent(e Event) {
 		w.fillDisk(e)
 	case SetReplicas:
 		w.setReplicas(e.Who)
+	case Cordon:
+		w.cordon(e)
+	case MoveKeys:
+		w.moveKeys(e)
+	case Reweigh:
+		w.reweigh(e)
 	}
 }
 

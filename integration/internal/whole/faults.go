@@ -24,6 +24,9 @@ const (
 	Break       Fault = "break"        // the disk of Who fails
 	Fill        Fault = "fill"         // the disk of Who has only its reserve left for Lasts
 	SetReplicas Fault = "set replicas" // the actor type gets Who replicas
+	Cordon      Fault = "cordon"       // Who is cordoned for Lasts
+	MoveKeys    Fault = "move keys"    // an operator names owners of keys, again and again for Lasts
+	Reweigh     Fault = "reweigh"      // Who gets the weight Whom for a part of Lasts
 )
 
 // Faults of a Step that take members through their life cycle.
@@ -70,6 +73,7 @@ const (
 var (
 	eventFaults = []Fault{Cut, CutBoth, CutBoth, Slow, Slow, Isolate, Kill, Kill, Terminate,
 		JoinRing, JoinRing, JoinAndDie, MissingType, Stray, Hang, Hang, Break, Standby}
+	steeringFaults = []Fault{Cordon, MoveKeys, Reweigh}
 	// stallFaults are also drawn so short that they end within the deadline of a call.
 	stallFaults     = []Fault{Cut, Cut, Cut, CutBoth, CutClient, CutAnswers, Pause, Pause}
 	lifecycleFaults = []Fault{LongCrash, LongCrash, LongPartition, LongPartition, Retire, RetireAndCrash, RetireDead,

@@ -86,6 +86,9 @@ func (e Event) String() string {
 	if e.What == Cut || e.What == CutBoth || e.What == Slow {
 		s += fmt.Sprintf(" m%d", e.Whom)
 	}
+	if e.What == Reweigh {
+		s += fmt.Sprintf(" to %d", e.Whom)
+	}
 	if e.Lasts > 0 {
 		s += fmt.Sprintf(" for %s", e.Lasts)
 	}
@@ -168,6 +171,7 @@ func NewScript(seed uint64) *Script {
 		s.drawClockJumps()
 		s.drawSuspension()
 		s.drawReplacedProgram()
+		s.drawSteering()
 		return s
 	}
 	s.drawEvents(r)
@@ -213,6 +217,7 @@ func NewScript(seed uint64) *Script {
 	s.drawSwaps()
 	s.drawSuspension()
 	s.drawReplacedProgram()
+	s.drawSteering()
 	return s
 }
 
@@ -265,7 +270,7 @@ func (s *Script) accepted() []string {
 // isHarmless reports whether all calls must succeed during an event, whichever keys they need.
 func (e Event) isHarmless() bool {
 	switch e.What {
-	case JoinRing, MissingType, Standby, Stray, SetReplicas:
+	case JoinRing, MissingType, Standby, Stray, SetReplicas, Cordon, MoveKeys, Reweigh:
 		return true
 	}
 	return false

@@ -10,7 +10,7 @@ const coverageSeeds = 5000
 
 var (
 	stepFaults = slices.Concat(lifecycleFaults, outageFaults, swapFaults, maintenanceFaults, []Fault{RollingUpdate, ReplaceProgram})
-	allFaults  = slices.Concat(eventFaults, stallFaults, []Fault{Split, Fill, SetReplicas, Suspend}, stepFaults)
+	allFaults  = slices.Concat(eventFaults, stallFaults, steeringFaults, []Fault{Split, Fill, SetReplicas, Suspend}, stepFaults)
 )
 
 // features has what a script may or may not use. Each worker uses workflows, topics, indexes and

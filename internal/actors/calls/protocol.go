@@ -108,7 +108,7 @@ type View struct {
 func NewView(p *membership.Placement) (*View, error) {
 	q := &membership.Placement{ClusterID: p.ClusterID, Version: p.Version, Base: p.Base, Ring: p.Ring,
 		Replicas: p.Replicas, Kept: p.Kept, TypeSets: p.TypeSets, Schemas: p.Schemas, Constraints: p.Constraints,
-		Builds: p.Builds, Conversions: p.Conversions}
+		Builds: p.Builds, Conversions: p.Conversions, Steering: p.Steering.Routing()}
 	for _, m := range p.Members {
 		q.Members = append(q.Members, membership.Member{ID: m.ID, Address: m.Address, Phase: m.Phase,
 			Down: m.Down, Refilling: m.Refilling, Types: m.Types})

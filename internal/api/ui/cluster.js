@@ -113,6 +113,7 @@ function troubleOf(m) {
   if (m.store?.full) return { text: "disk is full", level: "busy" };
   if (m.refilling) return { text: "fetching its copies", level: "busy" };
   if (m.phase && m.phase !== "serving") return { text: m.phase, level: "busy" };
+  if (m.cordoned) return { text: "cordoned", level: "busy" };
   return {};
 }
 

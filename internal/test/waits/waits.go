@@ -7,11 +7,15 @@ package waits
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
 
+	"chainmail"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 )
@@ -49,8 +53,9 @@ type Event struct {
 	Members int           // before the event
 	Away    time.Duration // how long a restarted member is stopped; 0 for a change
 
-	change     func(c *chainmailtest.Cluster, subject int) // nil for a restart
-	isOfLeader bool                                        // its subject leads Raft
+	change     func(c *chainmailtest.Cluster, subject int) // nil unless members change
+	steer      func(ctx context.Context, n *chainmail.Node, subject string) error
+	isOfLeader bool // its subject leads Raft
 }
 
 // Events are all events. Among five members, a replacement is one step.
@@ -60,6 +65,9 @@ var Events = []Event{
 	{Name: "swap", Members: 5, change: replace},
 	{Name: "grow", Members: 3, change: func(c *chainmailtest.Cluster, _ int) { c.Add(3) }},
 	{Name: "shrink", Members: 6, change: func(c *chainmailtest.Cluster, _ int) { c.Remove(3, 4, 5) }},
+	{Name: "cordon", Members: 3, steer: cordon},
+	{Name: "move", Members: 3, steer: moveHotKeys},
+	{Name: "weight", Members: 5, steer: raiseAndLowerWeight},
 	{Name: "restart", Members: 3, Away: 200 * ms},
 	{Name: "restart-late", Members: 3, Away: 1500 * ms}, // it is marked down meanwhile
 	restartLeader,
@@ -69,7 +77,49 @@ var restartLeader = Event{Name: "restart-leader", Members: 3, Away: 200 * ms, is
 
 func replace(c *chainmailtest.Cluster, subject int) { c.Change(1, subject) }
 
-func (e Event) run(c *chainmailtest.Cluster, subject int) {
+func cordon(ctx context.Context, n *chainmail.Node, subject string) error {
+	err := n.Coordinator().Cordon(ctx, subject)
+	time.Sleep(500 * ms)
+	return errors.Join(err, n.Coordinator().Uncordon(ctx, subject))
+}
+
+// moveHotKeys gives ten hot keys to their last replicas.
+func moveHotKeys(ctx context.Context, n *chainmail.Node, _ string) error {
+	for i := range 10 {
+		at, err := n.Admin().Locate("kv", key(i))
+		if err == nil {
+			err = n.Coordinator().SetOwner(ctx, "kv", key(i), at.Replicas[len(at.Replicas)-1])
+		}
+		if err != nil {
+			return err
+		}
+		time.Sleep(100 * ms)
+	}
+	return nil
+}
+
+func raiseAndLowerWeight(ctx context.Context, n *chainmail.Node, subject string) error {
+	for _, weight := range []int{2, 1} {
+		change, err := n.Coordinator().Submit(ctx, admin.ChangeRequest{Weights: []admin.Weight{{Member: subject, Weight: weight}}})
+		if err == nil {
+			_, err = n.Coordinator().Wait(ctx, change.ID)
+		}
+		if err != nil {
+			return err
+		}
+		time.Sleep(500 * ms)
+	}
+	return nil
+}
+
+func (e Event) run(t chainmailtest.TB, c *chainmailtest.Cluster, subject int) {
+	if e.steer != nil {
+		if err := e.steer(t.Context(), c.Any(), c.Node(subject).ID()); err != nil {
+			t.Errorf("%s: %v", e.Name, err)
+		}
+		c.Settle()
+		return
+	}
 	if e.change != nil {
 		e.change(c, subject)
 		return
@@ -128,7 +178,7 @@ func Measure(t chainmailtest.TB, s Setting, e Event, seed uint64) Result {
 	began := time.Now()
 	time.Sleep(time.Second)
 	eventBegan := time.Now()
-	e.run(c, subject)
+	e.run(t, c, subject)
 	time.Sleep(100 * ms)
 	calls := stop()
 	return newResult(s, e, summarize(calls, began, eventBegan), summarize(calls, eventBegan, time.Now()))

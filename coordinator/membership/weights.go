@@ -1,0 +1,70 @@
+package membership
+
+import (
+	"cmp"
+	"slices"
+
+	"chainmail/internal/upgrade"
+	"chainmail/ring"
+)
+
+// Member.Weight is the weight that operators have asked for, and Base has the one that is in effect.
+// They differ until the step that changes it has ended. So the request outlasts a change of the leader
+// that takes the member off the ring and puts it back.
+
+// setWeights gives members of the target the weights that a change names.
+func (p *Placement) setWeights(target []ring.Member, weights []Weight) Result {
+	if len(weights) > 0 && p.Cluster() < upgrade.Steering {
+		return p.TooEarly([]byte{upgrade.Steering})
+	}
+	for n, w := range weights {
+		i := slices.IndexFunc(target, func(m ring.Member) bool { return m.ID == w.Member })
+		switch {
+		case n > 0 && weights[n-1].Member >= w.Member:
+			return invalid("member %.64q is out of order; the change must name each weight once, sorted", w.Member)
+		case i < 0:
+			return invalid("member %.64q cannot get a weight, because it would not be on the ring; see: cluster members", w.Member)
+		case w.Weight < 1 || w.Weight > ring.MaxWeight:
+			return invalid("the weight of member %s cannot be %d; 1 to %d are allowed", w.Member, w.Weight, ring.MaxWeight)
+		}
+		target[i].Weight = w.Weight
+	}
+	return Result{}
+}
+
+// adoptWeights records that the members of a set are meant to have their weights in it.
+func (p *draft) adoptWeights(set []ring.Member) {
+	for _, x := range set {
+		if i, isListed := p.find(x.ID); isListed && p.Members[i].Weight != x.Weight {
+			p.editMember(i).Weight = x.Weight
+		}
+	}
+}
+
+// hasWeight reports whether a member is meant to have the weight w.
+func (p *Placement) hasWeight(w Weight) bool {
+	m, _ := p.Record(w.Member)
+	return m.Weight == w.Weight
+}
+
+// KeepsWeight reports whether a member's weight stays when it registers. Its configuration only has
+// the weight with which it first joins the ring.
+func (p *Placement) KeepsWeight(old Member) bool {
+	belongsOnRing := p.Places(old.ID) || slices.Contains(p.Wanted(), old.ID)
+	return p.Cluster() >= upgrade.Steering && belongsOnRing && old.Weight != 0 // 0: it left at an earlier version
+}
+
+// weightsWith returns weights, and those of older for the other members, sorted.
+func weightsWith(weights, older []Weight) []Weight {
+	byMember := func(a, b Weight) int { return cmp.Compare(a.Member, b.Member) }
+	all := slices.SortedStableFunc(slices.Values(slices.Concat(weights, older)), byMember)
+	return slices.CompactFunc(all, func(a, b Weight) bool { return a.Member == b.Member })
+}
+
+// WeightTexts formats weights for display, each in the form m2=3.
+func WeightTexts(weights []Weight) (out []string) {
+	for _, w := range weights {
+		out = append(out, w.String())
+	}
+	return out
+}

@@ -1,0 +1,42 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+)
+
+func (h *clusterHandlers) cordon(ctx context.Context, r *http.Request, _ NoBody) (struct{}, error) {
+	return struct{}{}, h.coord.Cordon(ctx, r.URL.Query().Get(memberParameter.name))
+}
+
+func (h *clusterHandlers) uncordon(ctx context.Context, r *http.Request, _ NoBody) (struct{}, error) {
+	return struct{}{}, h.coord.Uncordon(ctx, r.URL.Query().Get(memberParameter.name))
+}
+
+func (h *clusterHandlers) setOwner(ctx context.Context, r *http.Request, _ NoBody) (struct{}, error) {
+	q := r.URL.Query()
+	if q.Get("type") == "" || q.Get("key") == "" {
+		return struct{}{}, problem("bad-request", `the "type" and "key" parameters are required`)
+	}
+	err := h.coord.SetOwner(ctx, q.Get("type"), q.Get("key"), q.Get("member"))
+	return struct{}{}, hints{"invalid": "cluster ring locate TYPE KEY"}.apply(err)
+}
+
+// Cordon implements chainmail.Coordinator.
+func (c *Client) Cordon(ctx context.Context, member string) error {
+	_, err := cordon.Query(url.Values{"member": {member}}).Call(ctx, c, nil)
+	return err
+}
+
+// Uncordon implements chainmail.Coordinator.
+func (c *Client) Uncordon(ctx context.Context, member string) error {
+	_, err := uncordon.Query(url.Values{"member": {member}}).Call(ctx, c, nil)
+	return err
+}
+
+// SetOwner implements chainmail.Coordinator.
+func (c *Client) SetOwner(ctx context.Context, typ, key, member string) error {
+	_, err := setOwner.Query(url.Values{"type": {typ}, "key": {key}, "member": {member}}).Call(ctx, c, nil)
+	return err
+}

@@ -1,0 +1,68 @@
+package view
+
+import (
+	"cmp"
+	"slices"
+
+	"chainmail/ring"
+)
+
+// Steering decides which replica of a key is asked first to own it. It never changes a replica set or
+// a quorum, and epochs still decide who commits. So an entry for a member that is down, removed or no
+// longer a replica has no effect.
+type Steering struct {
+	Revision uint64 `json:"revision"` // of the placement that last changed it
+	// Cordoned members own a key only if no other replica can. The IDs are sorted.
+	Cordoned    []string     `json:"cordoned,omitempty"`
+	Preferences []Preference `json:"preferences,omitempty"` // sorted by token
+}
+
+// Preference names the replica that should own the key with a token.
+type Preference struct {
+	Token  ring.Token `json:"token"`
+	Member string     `json:"member"`
+	// The other fields are for people. Clients do not get them.
+	Type string `json:"type,omitempty"`
+	Key  string `json:"key,omitempty"` // valid UTF-8, and possibly cut
+}
+
+// Find returns the index of the Preference for a token, or where it would be inserted.
+func (s *Steering) Find(t ring.Token) (i int, found bool) {
+	return slices.BinarySearchFunc(s.Preferences, t, func(p Preference, t ring.Token) int { return cmp.Compare(p.Token, t) })
+}
+
+// Preferred returns the member that should own the key with a token, or "".
+func (s *Steering) Preferred(t ring.Token) string {
+	if i, found := s.Find(t); found {
+		return s.Preferences[i].Member
+	}
+	return ""
+}
+
+// Order returns a replica set in the order in which its members are asked to own a key. preferred is
+// the result of Preferred. The result may be set itself.
+func (s *Steering) Order(set []string, preferred string) []string {
+	rank := func(id string) int {
+		switch {
+		case slices.Contains(s.Cordoned, id):
+			return 2
+		case id == preferred:
+			return 0
+		}
+		return 1
+	}
+	byRank := func(a, b string) int { return cmp.Compare(rank(a), rank(b)) }
+	if slices.IsSortedFunc(set, byRank) {
+		return set
+	}
+	return slices.SortedStableFunc(slices.Values(set), byRank)
+}
+
+// Routing returns s without what is only for people, since names of keys may be personal data.
+func (s *Steering) Routing() Steering {
+	out := Steering{Revision: s.Revision, Cordoned: s.Cordoned}
+	for _, p := range s.Preferences {
+		out.Preferences = append(out.Preferences, Preference{Token: p.Token, Member: p.Member})
+	}
+	return out
+}

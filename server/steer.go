@@ -1,0 +1,75 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/internal/api"
+)
+
+func cordonCmd(c *cli) *cobra.Command {
+	cmd := newCommand("cordon MEMBER", cobra.ExactArgs(1), "Let a member own a key only if no other replica can; it keeps its copies")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		if err := cl.Cordon(ctx, args[0]); err != nil {
+			return err
+		}
+		c.say("member %s is cordoned; after the maintenance: cluster uncordon %[1]s", args[0])
+		return nil
+	})
+	return cmd
+}
+
+func uncordonCmd(c *cli) *cobra.Command {
+	cmd := newCommand("uncordon MEMBER", cobra.ExactArgs(1), "Let a cordoned member own its keys again")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		if err := cl.Uncordon(ctx, args[0]); err != nil {
+			return err
+		}
+		c.say("member %s is not cordoned", args[0])
+		return nil
+	})
+	return cmd
+}
+
+func ownerCmd(c *cli) *cobra.Command {
+	set := newCommand("set TYPE KEY MEMBER", cobra.ExactArgs(3), "Name the replica that should own a key")
+	set.ValidArgsFunction = c.complete(typeArg)
+	set.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		if err := cl.SetOwner(ctx, args[0], args[1], args[2]); err != nil {
+			return err
+		}
+		c.say("member %s owns %s whenever it can", args[2], keyCell(args[0], args[1]))
+		return nil
+	})
+	unset := newCommand("unset TYPE KEY", cobra.ExactArgs(2), "Let the cluster choose the owner of a key again")
+	unset.ValidArgsFunction = c.complete(typeArg)
+	unset.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		if err := cl.SetOwner(ctx, args[0], args[1], ""); err != nil {
+			return err
+		}
+		c.say("the cluster chooses the owner of %s", keyCell(args[0], args[1]))
+		return nil
+	})
+	return newGroup("owner", "Choose the owners of single keys", set, unset, ownerListCmd(c))
+}
+
+func ownerListCmd(c *cli) *cobra.Command {
+	cmd := newCommand("list", cobra.NoArgs, "List the keys that have a preferred owner")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		p, err := api.GetPlacement.Call(ctx, cl, nil)
+		if err != nil {
+			return err
+		}
+		owners, err := p.PreferredOwners()
+		return c.printResult(owners, err, func(w io.Writer) {
+			fmt.Fprintln(w, "KEY\tPREFERRED\tOWNER")
+			for _, x := range owners {
+				fmt.Fprintf(w, "%s\t%s\t%s\n", keyCell(x.Type, x.Key), x.Member, dash(x.Owner))
+			}
+		})
+	})
+	return cmd
+}

@@ -1,0 +1,37 @@
+package server
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestSteerByHand(t *testing.T) {
+	inScene(t, 3, func(t *testing.T, s *scene) {
+		s.expect("cordon m9", exitFailed, `no member "m9"`)
+		s.expect("cordon m1", exitOK, "cluster uncordon m1")
+		s.expect("status", exitOK, "member m1 is cordoned")
+		s.expect("members", exitOK, "cordoned")
+		s.expect("owner set kv k m1", exitOK)
+		s.expect("owner set kv k m9", exitFailed, "not a replica", "cluster ring locate")
+		if s.Owner("kv", "k") == 1 {
+			t.Error("the cordoned member owns its preferred key")
+		}
+		s.expect("uncordon m1", exitOK)
+		if got, want := s.words("cluster owner list"), "kv/k m1 m1"; !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q in it", got, want)
+		}
+		s.expect("owner unset kv k", exitOK)
+		s.expect("events", exitOK, "member m1 is cordoned", "key kv/k moves to member m1, because an operator",
+			"member m1 is no longer cordoned", "key kv/k no longer has a preferred owner")
+
+		s.expect("change plan --weight m1", exitUsage, "MEMBER=N")
+		s.expect("change plan --weight m1=2", exitOK, "weight m1=2", "HOLDS")
+		plan := s.file("plan.json", s.do("cluster change plan --weight m1=2 --format json"))
+		s.expect(fmt.Sprint("change apply ", plan), exitOK, "m1=2")
+		s.expect("change apply --members m0,m1,m2 --weight m1=2", exitOK, "nothing is left to change")
+		if got, want := s.words("cluster ring show"), "m1 2 512"; !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q in it", got, want)
+		}
+	})
+}
