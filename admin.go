@@ -56,6 +56,10 @@ type Coordinator interface {
 	// While that member is down, cordoned or no longer a replica, another one owns the key. At most 256 keys can
 	// have a named owner.
 	SetOwner(ctx context.Context, typ, key, member string) error
+	// DisableBalancer keeps the leader from giving hot keys to other replicas, and undoes its moves.
+	DisableBalancer(ctx context.Context) error
+	// EnableBalancer lets the leader move hot keys again. That is the default.
+	EnableBalancer(ctx context.Context) error
 
 	// Usage asks every member how much work it does and how much data it stores, as `cluster top` does.
 	// It needs no leader. A member that does not answer within a second has MemberUsage.Error.

@@ -7,4 +7,5 @@ type PreferredOwner struct {
 	Member string `json:"member"` // the chosen replica
 	// Owner differs from Member while that is down, cordoned, or no longer a replica of the key.
 	Owner string `json:"owner"`
+	Why   string `json:"why,omitempty"` // the leader's reason; "" if an operator has named the member
 }

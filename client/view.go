@@ -31,7 +31,8 @@ func newView(p *membership.Placement, seen calls.Seen, old *view) (*view, error)
 	unusual := func(m membership.Member) bool {
 		return m.Down || m.Refilling || m.Phase != membership.Serving || m.Types != p.Members[0].Types
 	}
-	v.uniform = len(p.Kept)+len(p.Steering.Cordoned) == 0 && !slices.ContainsFunc(p.Base, unlisted) && !slices.ContainsFunc(p.Members, unusual)
+	v.uniform = len(p.Kept)+len(p.Steering.Cordoned)+len(p.Steering.Reserved) == 0 &&
+		!slices.ContainsFunc(p.Base, unlisted) && !slices.ContainsFunc(p.Members, unusual)
 	same := func(a, b membership.Kept) bool { return a.Member == b.Member && slices.Equal(a.Ring, b.Ring) }
 	if old != nil && old.placement.Ring == p.Ring && slices.Equal(old.placement.Base, p.Base) && slices.EqualFunc(old.placement.Kept, p.Kept, same) {
 		v.keys = old.keys

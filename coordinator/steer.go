@@ -21,6 +21,16 @@ func (c *Coordinator) SetOwner(ctx context.Context, typ, key, member string) err
 	return c.Steer(ctx, "set the owner of a key", membership.Steer{Prefer: new(membership.NewPreference(typ, key, member))})
 }
 
+// EnableBalancer implements chainmail.Coordinator.
+func (c *Coordinator) EnableBalancer(ctx context.Context) error {
+	return c.Steer(ctx, "enable the balancer", membership.Steer{EnableBalancer: true})
+}
+
+// DisableBalancer implements chainmail.Coordinator.
+func (c *Coordinator) DisableBalancer(ctx context.Context) error {
+	return c.Steer(ctx, "disable the balancer", membership.Steer{DisableBalancer: true})
+}
+
 // Steer commits a command that changes who owns keys. what describes it for an error.
 func (c *Coordinator) Steer(ctx context.Context, what string, cmd membership.Steer) error {
 	if err := c.commit(ctx, what, membership.Command{Steer: &cmd}); err != nil {

@@ -121,7 +121,7 @@ func (c *cli) root() *cobra.Command {
 	f.DurationVar(&c.timeout, "timeout", 10*time.Second, "how long to wait for an answer")
 	root.AddCommand(agentCmd(c), bootstrapCmd(c), joinCmd(c), leaveCmd(c), changeCmd(c), removalsCmd(c), upgradeCmd(c),
 		operatorCmd(c), membersCmd(c), statusCmd(c), topCmd(c), healthCmd(c), mayStopCmd(c), limitsCmd(c), eventsCmd(c), uiCmd(c),
-		cordonCmd(c), uncordonCmd(c), ownerCmd(c),
+		cordonCmd(c), uncordonCmd(c), ownerCmd(c), balancerCmd(c),
 		ringCmd(c), actorsCmd(c), watchKeyCmd(c), kvCmd(c), counterCmd(c), messagesCmd(c), workflowCmd(c), topicCmd(c),
 		indexCmd(c), snapshotCmd(c), configCmd(c), tlsCmd(c), tokenCmd(c), kubernetesCmd(c), versionCmd(c), completionCmd(c))
 	for _, optionalCmd := range subcommand.Optional {

@@ -48,6 +48,8 @@ var examples = []example{
 	{"owner set kv greeting n3", "Run a key on its replica n3"},
 	{"owner unset kv greeting", "Let the cluster choose again"},
 	{"owner list", "See which keys have a preferred owner"},
+	{"balancer disable", "Leave the owners to the ring and to operators"},
+	{"balancer enable", "Let the leader move hot keys again"},
 
 	{"events --follow", "Print events as they happen"},
 	{"health --http-addr 127.0.0.1:8622", "Check the member with HTTP port 8622"},

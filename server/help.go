@@ -15,7 +15,7 @@ var helpGroups = []struct{ title, commands string }{
 	{applicationGroup, ""},
 	{"Start a cluster:", "agent bootstrap demo join"},
 	{"Change a cluster:", "change leave limits removals upgrade"},
-	{"Steer the load:", "cordon owner uncordon"},
+	{"Steer the load:", "balancer cordon owner uncordon"},
 	{"Inspect a cluster:", "events health may-stop members ring status top ui"},
 	{"Work with actors:", "actors counter index kv messages topic watch workflow"},
 	{"Back up and recover:", "operator snapshot"},

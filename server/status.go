@@ -117,6 +117,12 @@ func statusTable(w io.Writer, s api.Status) {
 		fmt.Fprintf(w, "zones\t%s\n", plural.List(zones, ", "))
 	}
 	fmt.Fprintf(w, "replicas\t%d\n", s.Replicas)
+	if s.BalancerDisabled {
+		fmt.Fprintln(w, "balancer\tdisabled")
+	}
+	if len(s.Reserved) > 0 {
+		fmt.Fprintf(w, "reserved\t%s, for hot keys; see cluster owner list\n", plural.List(s.Reserved, " "))
+	}
 	fmt.Fprintf(w, "backup\t%s\n", describeLastBackup(s.Backup))
 	if s.Newest > s.Cluster {
 		fmt.Fprintf(w, "upgrade\tnot finalized: cluster version %d, newest %d; see cluster upgrade status\n", s.Cluster, s.Newest)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -65,11 +66,28 @@ func ownerListCmd(c *cli) *cobra.Command {
 		}
 		owners, err := p.PreferredOwners()
 		return c.printResult(owners, err, func(w io.Writer) {
-			fmt.Fprintln(w, "KEY\tPREFERRED\tOWNER")
+			fmt.Fprintln(w, "KEY\tPREFERRED\tOWNER\tWHY")
 			for _, x := range owners {
-				fmt.Fprintf(w, "%s\t%s\t%s\n", keyCell(x.Type, x.Key), x.Member, dash(x.Owner))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", keyCell(x.Type, x.Key), x.Member, dash(x.Owner), cmp.Or(x.Why, "an operator has named it"))
 			}
 		})
 	})
 	return cmd
+}
+
+func balancerCmd(c *cli) *cobra.Command {
+	action := func(use, short string, call func(*api.Client, context.Context) error) *cobra.Command {
+		cmd := newCommand(use, cobra.NoArgs, short)
+		cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+			if err := call(cl, ctx); err != nil {
+				return err
+			}
+			c.say("the balancer is %sd", use)
+			return nil
+		})
+		return cmd
+	}
+	return newGroup("balancer", "Control whether the leader gives hot keys to other replicas",
+		action("disable", "Keep the leader from moving hot keys, and undo its moves", (*api.Client).DisableBalancer),
+		action("enable", "Let the leader move hot keys again", (*api.Client).EnableBalancer))
 }

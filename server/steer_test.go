@@ -22,8 +22,12 @@ func TestSteerByHand(t *testing.T) {
 			t.Errorf("got %q, want %q in it", got, want)
 		}
 		s.expect("owner unset kv k", exitOK)
-		s.expect("events", exitOK, "member m1 is cordoned", "key kv/k moves to member m1, because an operator",
+		s.expect("events", exitOK, "member m1 is cordoned", "key kv/k runs on member m1, because an operator",
 			"member m1 is no longer cordoned", "key kv/k no longer has a preferred owner")
+
+		s.expect("balancer disable", exitOK)
+		s.expect("status", exitOK, "disabled")
+		s.expect("balancer enable", exitOK)
 
 		s.expect("change plan --weight m1", exitUsage, "MEMBER=N")
 		s.expect("change plan --weight m1=2", exitOK, "weight m1=2", "HOLDS")

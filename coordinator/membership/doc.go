@@ -13,6 +13,7 @@
 // register.go decides which process and store may have a member's ID, checks.go which changes may
 // begin, goal.go when a request is fulfilled, and heal.go what the leader changes by itself.
 // weights.go changes a weight in place, and steering.go the owners of keys, without moving a copy.
+// balance.go applies the moves of hot keys that the leader has planned.
 //
 // Members may run different versions of the binary. The cluster version decides which commands and
 // fields may appear in the Raft log; see package upgrade.

@@ -11,9 +11,12 @@ import (
 
 // Steer is the command that changes Placement.Steering. Exactly one field is set.
 type Steer struct {
-	Cordon   string      `json:",omitempty"`
-	Uncordon string      `json:",omitempty"`
-	Prefer   *Preference `json:",omitempty"` // with an empty Member, the key's preference is removed
+	Cordon          string      `json:",omitempty"`
+	Uncordon        string      `json:",omitempty"`
+	Prefer          *Preference `json:",omitempty"` // with an empty Member, the key's preference is removed
+	Balance         *Balance    `json:",omitempty"`
+	EnableBalancer  bool        `json:",omitempty"`
+	DisableBalancer bool        `json:",omitempty"`
 }
 
 // MaxPreferences is how many keys can have an owner that an operator has named. Each client gets the list.
@@ -49,7 +52,7 @@ func (p *Placement) PreferredOwners() ([]admin.PreferredOwner, error) {
 	}
 	for _, x := range p.Steering.Preferences {
 		owner := p.OwnerAt(x.Token, x.Type, layout.Replicas(x.Token, p.Count(x.Type)))
-		out = append(out, admin.PreferredOwner{Type: x.Type, Key: x.Key, Member: x.Member, Owner: owner})
+		out = append(out, admin.PreferredOwner{Type: x.Type, Key: x.Key, Member: x.Member, Owner: owner, Why: x.Why})
 	}
 	return out, nil
 }
@@ -62,8 +65,13 @@ const steeringPrefix = "steering of "
 
 // setting returns the name of the value that c sets; see Command.Setting.
 func (c *Steer) setting() string {
-	if c.Prefer != nil {
+	switch {
+	case c.Prefer != nil:
 		return fmt.Sprintf("%skey %016x", steeringPrefix, uint64(c.Prefer.Token))
+	case c.Balance != nil: // it names the revision that it is for
+		return ""
+	case c.EnableBalancer || c.DisableBalancer:
+		return "balancer"
 	}
 	return steeringPrefix + "member " + c.Cordon + c.Uncordon
 }
@@ -76,6 +84,12 @@ func (p *draft) steer(c Steer) (r Result) {
 		r = p.uncordon(c.Uncordon)
 	case c.Prefer != nil:
 		r = p.prefer(*c.Prefer)
+	case c.Balance != nil:
+		r = p.balance(*c.Balance)
+	case c.EnableBalancer:
+		r = p.enableBalancer()
+	case c.DisableBalancer:
+		r = p.disableBalancer()
 	default:
 		return invalid("the request names no member")
 	}
@@ -128,7 +142,7 @@ func (p *draft) prefer(x Preference) Result {
 		}
 		all = slices.Insert(all, i, x)
 	}
-	if len(all) > MaxPreferences {
+	if named := slices.DeleteFunc(slices.Clone(all), isLeaders); len(named) > MaxPreferences {
 		return invalid("%d keys have a named owner, which is the limit; unset some first, see: cluster owner list", MaxPreferences)
 	}
 	p.Steering.Preferences = nilIfEmpty(all)
@@ -158,8 +172,9 @@ func (p *draft) pruneSteering() {
 	isGone := memoize(func(id string) bool { return !p.mayReturn(id) })
 	prefersGone := func(x Preference) bool { return isGone(x.Member) }
 	s := &p.Steering
-	if slices.ContainsFunc(s.Cordoned, isGone) || slices.ContainsFunc(s.Preferences, prefersGone) {
+	if slices.ContainsFunc(slices.Concat(s.Cordoned, s.Reserved), isGone) || slices.ContainsFunc(s.Preferences, prefersGone) {
 		s.Cordoned = nilIfEmpty(slices.DeleteFunc(slices.Clone(s.Cordoned), isGone))
+		s.Reserved = nilIfEmpty(slices.DeleteFunc(slices.Clone(s.Reserved), isGone))
 		s.Preferences = nilIfEmpty(slices.DeleteFunc(slices.Clone(s.Preferences), prefersGone))
 		s.Revision = p.Revision + 1
 	}

@@ -172,3 +172,38 @@ func TestAbortRestoresTheWeight(t *testing.T) {
 		t.Errorf("after the abort: got %+v and %+v, want an aborted goal and the weights 1", goal, s.p.Members)
 	}
 }
+
+func TestLeadersMovesYieldToOperators(t *testing.T) {
+	s := newSteered(t, upgrade.Steering)
+	set, _ := s.locate("k")
+	move := func(want membership.Code, revision uint64, key string) {
+		t.Helper()
+		x := membership.NewPreference("t", key, set[1])
+		x.Why = "it is hot"
+		s.steer(want, membership.Steer{Balance: &membership.Balance{Revision: revision, Moves: []membership.Preference{x}}})
+	}
+	move(membership.CodeOK, 0, "k")
+	s.expectOwner("moved", set[1])
+	planned := s.p.Steering.Revision
+	s.prefer(membership.CodeOK, "k", set[2])
+	move(membership.CodeStale, planned, "other")
+	move(membership.CodeStale, s.p.Steering.Revision, "k")
+	s.steer(membership.CodeOK, membership.Steer{DisableBalancer: true})
+	move(membership.CodeStale, s.p.Steering.Revision, "other")
+	s.steer(membership.CodeOK, membership.Steer{EnableBalancer: true})
+	s.apply(membership.CodeOK, membership.Command{Change: &membership.ChangeCommand{Weights: []membership.Weight{{Member: "a", Weight: 2}}}})
+	move(membership.CodeStale, s.p.Steering.Revision, "other")
+	s.apply(membership.CodeOK, membership.Command{Abort: &membership.ChangeRef{}})
+
+	for round := range 3 {
+		b := membership.Balance{Revision: s.p.Steering.Revision}
+		for i := range 128 {
+			b.Moves = append(b.Moves, membership.Preference{Token: ring.Token(128*round + i), Member: "a", Why: "it is hot"})
+		}
+		s.steer(membership.CodeOK, membership.Steer{Balance: &b})
+	}
+	if all := s.p.Steering.Preferences; len(all) != 257 || all[0].Token != 128 {
+		t.Errorf("got %d preferences from token %d on, want the leader's newest 256 and the operator's", len(all), all[0].Token)
+	}
+	s.expectOwner("named", set[2])
+}

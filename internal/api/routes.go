@@ -310,6 +310,18 @@ var (
 		},
 		retry: retrySetting,
 	})
+	enableBalancer = jsonRoute((*clusterHandlers).enableBalancer, route{
+		pattern: "POST /v1/balancer:enable", name: "enableBalancer", right: Operate, tag: loadTag,
+		summary: "Let the leader give hot keys to other replicas, which is the default",
+		query:   timeoutOnly,
+		retry:   retrySetting,
+	})
+	disableBalancer = jsonRoute((*clusterHandlers).disableBalancer, route{
+		pattern: "POST /v1/balancer:disable", name: "disableBalancer", right: Operate, tag: loadTag,
+		summary: "Keep the leader from moving hot keys, and undo its moves",
+		query:   timeoutOnly,
+		retry:   retrySetting,
+	})
 )
 
 // Keys and their types.

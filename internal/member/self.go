@@ -49,6 +49,7 @@ var (
 //	follower.pruneRemovedMembers  Start       the end of ctx
 //	a client's scan               startScan   its answer, or the end of ctx
 //	checks.logReady               Start       the end of ctx
+//	env.runBalancer               Start       the end of ctx
 //	archive.run                   Start       the deletion of the archive, or the end of ctx
 //
 // Wait waits for all of them.
@@ -128,6 +129,7 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 	s.wg.Go(s.saveClock)
 	s.wg.Go(s.logReady)
 	s.wg.Go(s.archive.run)
+	s.wg.Go(s.runBalancer)
 }
 
 // Of returns the member behind a *chainmail.Node.

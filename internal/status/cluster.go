@@ -50,6 +50,9 @@ type Status struct {
 	Away []string `json:"away,omitempty"`
 	// Cordoned lists the members that own a key only if no other replica can.
 	Cordoned []string `json:"cordoned,omitempty"`
+	// Reserved lists the members from which the leader keeps other keys away, because one of theirs is so hot.
+	Reserved         []string `json:"reserved,omitempty"`
+	BalancerDisabled bool     `json:"balancer_disabled,omitempty"`
 	// HeldBack is an automatic change that the leader does not submit, because it fails a check.
 	HeldBack membership.HeldBack `json:"held_back,omitzero"`
 	// Conflicts lists the members of other clusters that the queried member has encountered in the
@@ -67,7 +70,8 @@ func (r *Reporter) Status(ctx context.Context, activity admin.Overview) Status {
 		Version: p.Version, Stage: p.Stage.String(),
 		Leader: raft.LeaderID, Checks: r.Member.Ready(ctx), Ready: true, Members: len(p.Members),
 		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{},
-		Conflicts: r.Conflicts(), Away: AwayMembers(p), Cordoned: p.Steering.Cordoned, HeldBack: p.HeldBack}
+		Conflicts: r.Conflicts(), Away: AwayMembers(p), HeldBack: p.HeldBack,
+		Cordoned: p.Steering.Cordoned, Reserved: p.Steering.Reserved, BalancerDisabled: p.Steering.IsManual}
 	out.Forming = raft.HasState && raft.ClusterID == ""
 	u := p.Upgrade()
 	out.Cluster = u.Version

@@ -34,7 +34,9 @@ func (e *events) add(at time.Time, version uint64, text string) {
 	e.seq++
 	e.list = append(e.list, admin.Event{Seq: e.seq, At: at, Version: version, Text: text})
 	if len(e.list) > maxEvents {
-		e.list = append([]admin.Event(nil), e.list[len(e.list)-maxEvents:]...)
+		// A few rounds of the balancer must not push all other events out.
+		oldest := slices.IndexFunc(e.list[:maxEvents/2], func(x admin.Event) bool { return strings.HasPrefix(x.Text, moveEventPrefix) })
+		e.list = slices.Delete(e.list, max(oldest, 0), max(oldest, 0)+1)
 	}
 	if !e.closed {
 		close(e.more)
@@ -137,12 +139,7 @@ func differences(old, p *membership.Placement) (out []string) {
 	if p.RemovalsSuspended != old.RemovalsSuspended {
 		add("automatic removals are %s", map[bool]string{true: "suspended", false: "resumed"}[p.RemovalsSuspended])
 	}
-	for _, id := range without(p.Steering.Cordoned, old.Steering.Cordoned) {
-		add("member %s is cordoned", id)
-	}
-	for _, id := range without(old.Steering.Cordoned, p.Steering.Cordoned) {
-		add("member %s is no longer cordoned", id)
-	}
+	out = append(out, steeringEvents(&old.Steering, &p.Steering)...)
 	if p.Delivery.Paused != old.Delivery.Paused {
 		add("delivery of durable messages is %s", map[bool]string{true: "paused", false: "resumed"}[p.Delivery.Paused])
 	}
@@ -174,33 +171,6 @@ func differences(old, p *membership.Placement) (out []string) {
 		}
 	}
 	return out
-}
-
-// changedPreferences returns the preferences of p that old lacks, and those that p lacks without their members.
-func changedPreferences(old, p *membership.Placement) (out []membership.Preference) {
-	if old == nil || old.Steering.Revision == p.Steering.Revision {
-		return nil
-	}
-	for _, x := range p.Steering.Preferences {
-		if i, found := old.Steering.Find(x.Token); !found || old.Steering.Preferences[i] != x {
-			out = append(out, x)
-		}
-	}
-	for _, x := range old.Steering.Preferences {
-		if _, found := p.Steering.Find(x.Token); !found {
-			x.Member = ""
-			out = append(out, x)
-		}
-	}
-	return out
-}
-
-// describeMove describes a result of changedPreferences, with the given text for its key.
-func describeMove(key string, x membership.Preference) string {
-	if x.Member == "" {
-		return "key " + key + " no longer has a preferred owner"
-	}
-	return "key " + key + " moves to member " + x.Member + ", because an operator has asked for that"
 }
 
 // restoresOnlyIn formats the restores that a has, and b lacks.

@@ -26,13 +26,18 @@ type usageRequest struct {
 
 // Usage implements chainmail.Coordinator.
 func (r *Reporter) Usage(ctx context.Context) (admin.Usage, error) {
-	return r.usage(ctx, r.Log.Placement(), usageRequest{FindsLargest: true})
+	return admin.Usage{Members: r.usage(ctx, r.Log.Placement(), usageRequest{FindsLargest: true})}, ctx.Err()
 }
 
-func (r *Reporter) usage(ctx context.Context, p *membership.Placement, q usageRequest) (admin.Usage, error) {
+// Work is like Usage for the members of p, but starts no search for the largest keys.
+func (r *Reporter) Work(ctx context.Context, p *membership.Placement) []admin.MemberUsage {
+	return r.usage(ctx, p, usageRequest{})
+}
+
+func (r *Reporter) usage(ctx context.Context, p *membership.Placement, q usageRequest) []admin.MemberUsage {
 	rs, err := r.ringsOf(p)
 	if len(p.Base) == 0 || err != nil { // there is no ring until the cluster is formed
-		return admin.Usage{Members: []admin.MemberUsage{}}, nil
+		return []admin.MemberUsage{}
 	}
 	holders := slices.DeleteFunc(slices.Clone(p.Members), func(m membership.Member) bool { return !p.Needs(m.ID) })
 	ask := func(ctx context.Context, m membership.Member) (admin.MemberUsage, error) {
@@ -44,7 +49,7 @@ func (r *Reporter) usage(ctx context.Context, p *membership.Placement, q usageRe
 		return requestUsage.Call(ctx, r.Member.To(m.ID), q)
 	}
 	members := make([]admin.MemberUsage, len(holders))
-	weights := ownerWeights(p)
+	weights := r.ownerWeights(p)
 	for i, answer := range syncx.FanOut(ctx, holders, ask) {
 		m := answer.Value
 		if answer.Err != nil {
@@ -60,14 +65,17 @@ func (r *Reporter) usage(ctx context.Context, p *membership.Placement, q usageRe
 	balance.SetLoads(members)
 	balance.SetLoadShares(members, weights)
 	balance.SetBytesShares(members, rs.base.Ring, p.Count)
-	return admin.Usage{Members: members}, ctx.Err()
+	return members
 }
 
 // ownerWeights returns the weights of the members that should own keys now, by ID.
-func ownerWeights(p *membership.Placement) map[string]int {
+func (r *Reporter) ownerWeights(p *membership.Placement) map[string]int {
 	weights := map[string]int{}
+	yielding := r.Member.Links().Yielding
 	for _, x := range p.Base {
-		if m, _ := p.Member(x.ID); !m.Down && !m.Refilling && !p.IsCordoned(m.ID) {
+		m, _ := p.Member(x.ID)
+		yields := m.Phase != membership.Serving || p.IsCordoned(m.ID) || slices.Contains(yielding, m.ID)
+		if !m.Down && !m.Refilling && !yields {
 			weights[x.ID] = x.Weight
 		}
 	}
@@ -124,7 +132,7 @@ func (r *Reporter) usageMetrics(put func(*Metric, float64, ...string)) {
 		put(metricFairShare, shares.Owns.Fair, "owns")
 		put(metricFairShare, shares.Holds.Fair, "holds")
 	}
-	weights, total := ownerWeights(p), 0
+	weights, total := r.ownerWeights(p), 0
 	for _, weight := range weights {
 		total += weight
 	}

@@ -15,15 +15,21 @@ type Steering struct {
 	// Cordoned members own a key only if no other replica can. The IDs are sorted.
 	Cordoned    []string     `json:"cordoned,omitempty"`
 	Preferences []Preference `json:"preferences,omitempty"` // sorted by token
+	// Reserved members have a key so hot that the leader keeps other keys away. They own those only if the
+	// other replicas are cordoned, or cannot. The IDs are sorted.
+	Reserved []string `json:"reserved,omitempty"`
+	IsManual bool     `json:"manual,omitempty"` // an operator has disabled the leader's moves
 }
 
 // Preference names the replica that should own the key with a token.
 type Preference struct {
 	Token  ring.Token `json:"token"`
 	Member string     `json:"member"`
-	// The other fields are for people. Clients do not get them.
-	Type string `json:"type,omitempty"`
-	Key  string `json:"key,omitempty"` // valid UTF-8, and possibly cut
+	// Clients do not get the other fields.
+	Type     string `json:"type,omitempty"`
+	Key      string `json:"key,omitempty"`      // valid UTF-8, and possibly cut
+	Why      string `json:"why,omitempty"`      // the leader's reason; "" if an operator has named the member
+	Revision uint64 `json:"revision,omitempty"` // at which the leader has made it
 }
 
 // Find returns the index of the Preference for a token, or where it would be inserted.
@@ -45,9 +51,11 @@ func (s *Steering) Order(set []string, preferred string) []string {
 	rank := func(id string) int {
 		switch {
 		case slices.Contains(s.Cordoned, id):
-			return 2
+			return 3
 		case id == preferred:
 			return 0
+		case slices.Contains(s.Reserved, id):
+			return 2
 		}
 		return 1
 	}
@@ -58,9 +66,9 @@ func (s *Steering) Order(set []string, preferred string) []string {
 	return slices.SortedStableFunc(slices.Values(set), byRank)
 }
 
-// Routing returns s without what is only for people, since names of keys may be personal data.
+// Routing returns s with only what decides the owners, since names of keys may be personal data.
 func (s *Steering) Routing() Steering {
-	out := Steering{Revision: s.Revision, Cordoned: s.Cordoned}
+	out := Steering{Revision: s.Revision, Cordoned: s.Cordoned, Reserved: s.Reserved}
 	for _, p := range s.Preferences {
 		out.Preferences = append(out.Preferences, Preference{Token: p.Token, Member: p.Member})
 	}
