@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"iter"
 
 	"chainmail/admin"
 	"chainmail/coordinator"
@@ -11,8 +12,8 @@ import (
 )
 
 // Coordinator changes the members of a cluster, and steers their load. Any member accepts requests and
-// forwards them to the Raft leader. It is safe for concurrent use. To replace a with d and e, which have been started with
-// Config.RetryJoin:
+// forwards them to the Raft leader. Other processes get one from package client/remote. It is safe for
+// concurrent use. To replace a with d and e, which have been started with Config.RetryJoin:
 //
 //	co := node.Coordinator()
 //	change, err := co.Submit(ctx, admin.ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a"}})
@@ -64,6 +65,13 @@ type Coordinator interface {
 	// Usage asks every member how much work it does and how much data it stores, as `cluster top` does.
 	// It needs no leader. A member that does not answer within a second has MemberUsage.Error.
 	Usage(ctx context.Context) (admin.Usage, error)
+
+	// Placement returns the members, the rings and the running change, as the leader has them.
+	Placement(ctx context.Context) (admin.Placement, error)
+	// Follow yields the placement, and then each newer one. It skips those that were replaced while the
+	// loop's body ran. It lasts through elections, and yields an error only at its end: when ctx ends,
+	// the Coordinator is closed, or a client is refused.
+	Follow(ctx context.Context) iter.Seq2[admin.Placement, error]
 }
 
 // memberChanges is the Coordinator that applications use to change the members of the cluster. It
@@ -78,6 +86,18 @@ func (c memberChanges) Progress(ctx context.Context, id string) (admin.ChangePro
 }
 
 func (c memberChanges) Usage(ctx context.Context) (admin.Usage, error) { return c.reporter.Usage(ctx) }
+
+func (c memberChanges) Placement(ctx context.Context) (admin.Placement, error) {
+	p, err := c.LeaderPlacement(ctx)
+	if err != nil {
+		return admin.Placement{}, err
+	}
+	return p.Describe()
+}
+
+func (c memberChanges) Follow(ctx context.Context) iter.Seq2[admin.Placement, error] {
+	return coordinator.Follow(ctx, c)
+}
 
 // Admin is the operator's interface to a member. The HTTP API and the command line are built on it. It
 // is safe for concurrent use.

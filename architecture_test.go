@@ -54,7 +54,7 @@ var layers = []layer{
 	{packages: "engine", without: "transport " + raftAndStores,
 		why: "internal/member connects it to the transport and a store, and Raft is never in the path of a call"},
 	{packages: "coordinator/membership", without: "engine net " + raftAndStores, why: "the state of the Raft log is pure"},
-	{packages: "coordinator/command"},
+	{packages: "coordinator/command internal/balance"},
 	{packages: "coordinator/internal/raftstore"},
 	{packages: "coordinator", without: "engine transport", why: "internal/member connects them"},
 
@@ -83,7 +83,7 @@ var layers = []layer{
 	{packages: "internal/rows internal/save", without: httpAPI, why: "Go programs use them without HTTP"},
 	{packages: ".", without: optional + " github.com/hashicorp/hcl/v2", why: "embedders get them only if they import them"},
 	{packages: "chainmailtest server/internal/config internal/api server/metrics"},
-	{packages: "server/httpapi", without: optional + " github.com/spf13/cobra", why: "the HTTP API does not need the command"},
+	{packages: "server/httpapi client/remote", without: optional + " github.com/spf13/cobra", why: "the HTTP API does not need the command"},
 	{packages: "server/internal/agent", without: optional + " github.com/spf13", why: "the agent knows no command and no flag"},
 	{packages: "server", hidden: actors + "/dedup " + actors + "/logs " + actors + "/messages",
 		without: optional, why: "only programs that import engine/store/postgres or server/s3 get their libraries"},

@@ -36,7 +36,7 @@ var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "ra
 	"reminders 1000 DIR", "expiry 1000 DIR", "messages 4 DIR", "idempotent 4 DIR", "workflow 4 DIR",
 	"sleepers 1000 DIR", "watch 4 DIR", "topic 4 DIR", "log 2000 DIR", "find 1000 DIR", "size 4",
 	"append 4 DIR", "long-log 4 DIR", "stream 4 DIR many", "stream 1 DIR delay", "followers 30 DIR",
-	"transfer 5000 DIR customer", "waits small"}
+	"transfer 5000 DIR customer", "waits small", "balance 4 DIR"}
 
 func TestParts(t *testing.T) {
 	testenv.SkipUnlessNightly(t)

@@ -66,6 +66,7 @@ var parts = map[string]func(a arguments) (values, error){
 	"nats":       func(a arguments) (values, error) { return partPeer("nats", a.number(0), a.text(1), a.text(2)) },
 	"transfer":   func(a arguments) (values, error) { return partTransfer(a.number(0), a.text(1), a.text(2)) },
 	"followers":  func(a arguments) (values, error) { return partFollowers(a.number(0), a.text(1)) },
+	"balance":    func(a arguments) (values, error) { return partBalance(a.number(0), a.text(1)) },
 	"reminders":  func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
 }
 
@@ -76,7 +77,7 @@ var helpers = map[string]func(a arguments) error{
 		if a.text(1) == "true" { // see agents.hasOutsideCallers
 			return partAgent(a.text(0), outsideTypes)
 		}
-		return partAgent(a.text(0), []actor.Registered{customers})
+		return partAgent(a.text(0), []actor.Registered{customers, meters})
 	},
 	"command":       func(a arguments) error { return partCommand(a.text(0), a[1:]) },
 	"caller":        func(a arguments) error { return partCaller(a.number(0), a.text(1)) },

@@ -55,6 +55,23 @@ func (v *view) target(q *protocol.Request) string {
 	return v.owner(q.Key)
 }
 
+// Location tells where a key lives.
+type Location struct {
+	Owner    string   // ID of the member that runs the key; "" if no replica can
+	Replicas []string // IDs of the members that store it
+}
+
+// Locate computes where a key lives, without a request. The client learns of a move within moments, and
+// calls reach the owner either way. During a step of a change, Locate tells where the key was before it.
+func (c *Client) Locate(typ, key string) Location {
+	v, k := c.members.view.Load(), protocol.Key{Type: typ, Name: key}
+	owner, n := v.owner(k), v.placement.Count(typ)
+	if n == membership.Pinned {
+		return Location{Owner: owner, Replicas: []string{owner}}
+	}
+	return Location{Owner: owner, Replicas: slices.Clone(v.keys.Replicas(ring.KeyToken(v.placement.Ring.Hash, typ, key), n))}
+}
+
 // owner returns the member that owns a key, or "" if there is none at the moment.
 func (v *view) owner(k protocol.Key) string {
 	n := v.placement.Count(k.Type)

@@ -76,35 +76,3 @@ func (c *Coordinator) retryUntilReady(ctx context.Context, try func() (*membersh
 		return err
 	}
 }
-
-// Wait waits until the goal of a change is reached, and returns the last change that has worked on
-// it; see admin.Goal. An id of "" means the running change. The error matches ErrAborted if the
-// request was undone.
-func (c *Coordinator) Wait(ctx context.Context, id string) (membership.Change, error) {
-	first, err := c.Change(ctx, id)
-	if err != nil {
-		return first, err
-	}
-	last := first
-	goal := admin.Goal{Why: "this member's log does not have it yet"}
-	err = c.Await(ctx, func(p *membership.Placement) bool {
-		now, isListed := p.Goal(first.ID)
-		if isListed {
-			goal = now
-			last, _ = findChange(p, goal.Change)
-		}
-		// A placement that lacks the change is either from before it, or has evicted it.
-		isEvicted := !isListed && p.Version > first.Started
-		return goal.Outcome != membership.Running || isEvicted
-	})
-	switch {
-	case err != nil:
-		return last, fmt.Errorf("wait for change %s: %s: %w", first.ID, goal.Why, err)
-	case goal.Outcome == membership.Running:
-		return last, fmt.Errorf("change %s has ended, but is no longer in the history; look at the members: %w",
-			first.ID, ErrUnknownOutcome)
-	case goal.Outcome == membership.Aborted:
-		return last, fmt.Errorf("%s: %w", goal.Why, ErrAborted)
-	}
-	return last, nil
-}

@@ -27,6 +27,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/client"
+	"chainmail/client/remote"
 	"chainmail/internal/api"
 	"chainmail/internal/pki"
 	"chainmail/internal/pki/certs"
@@ -551,5 +552,26 @@ func TestTokensLimitCommands(t *testing.T) {
 		if code != x.code || !strings.Contains(out, x.want) {
 			t.Errorf("%s with CLUSTER_TOKEN=%s: got %d %q, want %d %q", x.command, x.token, code, out, x.code, x.want)
 		}
+	}
+}
+
+// Package remote takes the certificates from the same variables as the command.
+func TestRemoteCoordinatorUsesCertificates(t *testing.T) {
+	s := agentWithTLS(t, "")
+	t.Setenv("CLUSTER_HTTP_ADDR", s.addr)
+	t.Setenv("CLUSTER_CA_FILE", certs.CA(s.dir).Cert)
+	if _, err := remote.Dial(t.Context(), remote.ConfigFromEnv()); err == nil {
+		t.Error("Dial succeeds without a certificate")
+	}
+	boss := s.create("prod", "admin", "boss")
+	t.Setenv("CLUSTER_CERT_FILE", boss.Cert)
+	t.Setenv("CLUSTER_KEY_FILE", boss.Key)
+	co, err := remote.Dial(t.Context(), remote.ConfigFromEnv())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer co.Close()
+	if err := co.DisableBalancer(t.Context()); err != nil {
+		t.Error(err)
 	}
 }

@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -12,7 +11,6 @@ import (
 	"os/signal"
 	"reflect"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -54,15 +52,13 @@ type input struct {
 // network creates the HTTP transport of each API client, so that tests can replace TCP. The TLS
 // configuration may be nil.
 type network interface {
-	newTransport(*tls.Config) *http.Transport
+	newTransport() *http.Transport
 }
 
 // tcpNetwork connects API clients over real TCP. Tests use an in-process network instead.
 type tcpNetwork struct{}
 
-func (tcpNetwork) newTransport(c *tls.Config) *http.Transport {
-	return &http.Transport{TLSClientConfig: c}
-}
+func (tcpNetwork) newTransport() *http.Transport { return &http.Transport{} }
 
 func newCLI(name string, p Program, stdin io.Reader, stdout, stderr io.Writer) *cli {
 	c := &cli{name: name, program: p, stdin: input{stdin, isTTY(stdin)}, stdout: stdout, stderr: stderr, network: tcpNetwork{}}
@@ -152,26 +148,11 @@ func newGroup(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 // client returns a client of the members' HTTP API, configured from the address, token and TLS
 // flags.
 func (c *cli) client() (*api.Client, error) {
-	tlsConfig, err := c.readTLS()
+	access := api.Access{Addrs: c.addrs, CAFile: c.ca, CertFile: c.cert, KeyFile: c.keyFile, Token: c.token, TokenFile: c.tokenFile}
+	cl, err := access.NewClient(c.network.newTransport())
 	if err != nil {
-		return nil, err
+		return nil, usage("%v", err)
 	}
-	addrs := make([]string, len(c.addrs))
-	for i, a := range c.addrs {
-		if c.ca != "" && !strings.Contains(a, "://") {
-			a = "https://" + a
-		}
-		addrs[i] = a
-	}
-	token, err := c.currentToken()
-	if err != nil {
-		return nil, err
-	}
-	transport := c.network.newTransport(tlsConfig)
-	if tlsConfig != nil {
-		c.rereadTLS(transport)
-	}
-	cl := api.NewClient(addrs, token, transport)
 	cl.FailFast = true
 	return cl, nil
 }

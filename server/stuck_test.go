@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -80,7 +79,7 @@ func (s *scene) RoundTrip(r *http.Request) (*http.Response, error) {
 // inProcess is a network on which a RoundTripper answers the requests to inside://HOST.
 type inProcess struct{ http.RoundTripper }
 
-func (n inProcess) newTransport(*tls.Config) *http.Transport {
+func (n inProcess) newTransport() *http.Transport {
 	t := &http.Transport{}
 	t.RegisterProtocol("inside", n.RoundTripper)
 	return t

@@ -9,13 +9,11 @@ import (
 	"os"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"chainmail/internal/api"
 	"chainmail/internal/syncx"
-	"chainmail/internal/textio"
 	"chainmail/server/internal/agent"
 )
 
@@ -46,28 +44,6 @@ func tokenCmd(c *cli) *cobra.Command {
 		return err
 	}
 	return cmd
-}
-
-// currentToken returns the token for the API. It reads --token-file at each call.
-func (c *cli) currentToken() (string, error) {
-	if c.tokenFile == "" {
-		// $(cat FILE) keeps the byte order mark and the CR of a file from Windows.
-		token := strings.TrimSpace(strings.TrimPrefix(c.token, "\ufeff"))
-		if strings.ContainsFunc(token, unicode.IsControl) {
-			return "", usage("the token contains a line break or another control character; " +
-				"check --token or CLUSTER_TOKEN")
-		}
-		return token, nil
-	}
-	content, err := textio.ReadFile(c.tokenFile)
-	if err != nil {
-		return "", usage("--token-file: %v", err)
-	}
-	words := strings.Fields(content)
-	if len(words) != 1 || strings.ContainsFunc(words[0], unicode.IsControl) {
-		return "", usage("--token-file %s must contain only a token, as `cluster token` writes it", c.tokenFile)
-	}
-	return words[0], nil
 }
 
 // rotationPollInterval is the pause before a refused --token-file is read again.

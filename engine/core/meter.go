@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/view"
 )
 
 // Work is a number of messages that have run, and the time that their handlers took.
@@ -18,7 +19,7 @@ func (w Work) Plus(o Work) Work { return Work{w.Calls + o.Calls, w.Seconds + o.S
 func (w Work) times(factor float64) Work { return Work{w.Calls * factor, w.Seconds * factor} }
 
 // cost returns the seconds that the owner has spent on w.
-func (w Work) cost() float64 { return w.Seconds + w.Calls*protocol.CallCost.Seconds() }
+func (w Work) cost() float64 { return w.Seconds + w.Calls*view.CallCost.Seconds() }
 
 // meter counts the work of an owner. The counts by type are exact. For those by key it uses the
 // Space-Saving algorithm (Metwally, Agrawal, El Abbadi 2005), so that its size does not depend on
@@ -94,7 +95,7 @@ func (m *meter) rotate(now protocol.Time) {
 		m.last = window{began: now}
 	}
 	m.now = window{began: now, types: map[string]*Work{}}
-	m.threshold = protocol.CallCost.Seconds()
+	m.threshold = view.CallCost.Seconds()
 	m.taken = 0
 }
 

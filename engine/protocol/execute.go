@@ -41,10 +41,6 @@ type Executed struct {
 	Took time.Duration
 }
 
-// CallCost estimates what a message costs its owner apart from the handler. It lets the load of
-// cheap handlers be compared with that of expensive ones.
-const CallCost = 50 * time.Microsecond
-
 // Change is a handler's write or deletion of one page. A Change with an empty Name and Delete set
 // deletes the key's whole state, but not its other pages (see IsStatePage).
 type Change struct {

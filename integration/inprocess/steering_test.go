@@ -111,7 +111,7 @@ func TestMovedKeyRunsOnItsNewOwner(t *testing.T) {
 		if slices.ContainsFunc(c.Any().Admin().Members(t.Context()), func(m admin.MemberStatus) bool { return m.Sweeping }) {
 			t.Error("the move has restarted a sweep")
 		}
-		time.Sleep(10 * time.Millisecond)                // the client's long poll returns
+		time.Sleep(10 * time.Millisecond)                    // the client's long poll returns
 		metricSum(c.Node(owner), "chainmail_requests_total") // the first scrape begins the count
 		putValues(t, client, 1, "new")
 		if got := metricSum(c.Node(owner), "chainmail_requests_total"); got != 1 {

@@ -35,7 +35,7 @@ var ErrNoEndpoint = errors.New("no endpoint can be reached")
 // concurrent use.
 type Client struct {
 	http  *http.Client
-	token string
+	token func() string
 	// FailFast makes a request fail fast: it gives up after trying each endpoint once without
 	// reaching any. If FailFast is false, or once a member has responded, the request is retried
 	// until its context's deadline.
@@ -70,13 +70,15 @@ func NewClient(endpoints []string, token string, transport *http.Transport) *Cli
 	if transport == nil {
 		transport = &http.Transport{}
 	}
-	dialer := dns.NewDialer(dialTimeout) // not closed: the Client stays usable, and lookups end by themselves
-	transport.DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) { return dialer.Dial(ctx, addr) }
+	if transport.DialContext == nil {
+		dialer := dns.NewDialer(dialTimeout) // not closed: the Client stays usable, and lookups end by themselves
+		transport.DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) { return dialer.Dial(ctx, addr) }
+	}
 	transport.MaxIdleConnsPerHost = maxIdleConns
 	// With ALPN, a cluster port refuses the protocol. Without, it would seem to refuse the certificate.
 	transport.TLSClientConfig = cmp.Or(transport.TLSClientConfig.Clone(), &tls.Config{})
 	transport.TLSClientConfig.NextProtos = []string{"http/1.1"}
-	c := &Client{http: &http.Client{Transport: transport, CheckRedirect: checkRedirect}, token: token}
+	c := &Client{http: &http.Client{Transport: transport, CheckRedirect: checkRedirect}, token: func() string { return token }}
 	c.SetEndpoints(endpoints)
 	return c
 }
@@ -127,6 +129,22 @@ func (c *Client) Refresh(ctx context.Context) error {
 		c.SetEndpoints(next)
 	}
 	return nil
+}
+
+// Include replaces the endpoints with seeds and those of the members that are up in p. The endpoints that stay
+// keep their order, so members are asked directly only if the seeds fail. Those may be proxies.
+func (c *Client) Include(p membership.Placement, seeds []string) {
+	if !c.advanceTo(p) {
+		return
+	}
+	wanted := slices.Concat(seeds, endpoints(p, c.Scheme()))
+	next := slices.DeleteFunc(c.Endpoints(), func(e string) bool { return !slices.Contains(wanted, e) })
+	for _, e := range wanted {
+		if !slices.Contains(next, e) {
+			next = append(next, e)
+		}
+	}
+	c.SetEndpoints(next)
 }
 
 // advanceTo records p as the newest placement, or reports that it is outdated. A restarted member
@@ -450,8 +468,8 @@ func (c *Client) send(ctx context.Context, method, base, target string, h http.H
 		return nil, problem("bad-request", "%v", err)
 	}
 	maps.Copy(r.Header, h)
-	if c.token != "" {
-		r.Header.Set("Authorization", "Bearer "+c.token)
+	if token := c.token(); token != "" {
+		r.Header.Set("Authorization", "Bearer "+token)
 	}
 	resp, err := c.http.Do(r)
 	if err != nil && isConnecting.Load() {

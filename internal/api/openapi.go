@@ -245,21 +245,20 @@ func (p parameter) in(place string) object {
 	return object{"name": p.name, "in": place, "required": p.required, "description": p.about, "schema": s}
 }
 
-// security returns the OpenAPI security requirements of a route that needs the given right. With
-// Options.Allow, the application decides how to authenticate, so the result lists an optional
-// token, which is what this package's Client sends.
+// security returns the OpenAPI security requirements of a route that needs the given right. It lists
+// a token even if this member needs none. Otherwise a generated client would send none to other members.
 func (a *authorizer) security(needs Right) []object {
 	right := []string{needs.String()}
 	own, tokens := a.opt.Allow != nil, len(*a.grants.Load()) > 0
 	switch {
-	case !own && !tokens && a.opt.Cluster != "": // mutual TLS applies even to health checks
+	case needs == Open && !own && !tokens && a.opt.Cluster != "": // mutual TLS applies even to health checks
 		return []object{{"certificate": right}}
-	case needs == Open || !own && !tokens:
+	case needs == Open:
 		return []object{}
-	case own:
-		return []object{{"token": right}, {}}
-	case a.opt.Cluster != "":
+	case !own && a.opt.Cluster != "":
 		return []object{{"token": right}, {"certificate": right}}
+	case own || !tokens:
+		return []object{{"token": right}, {}}
 	}
 	return []object{{"token": right}}
 }

@@ -149,7 +149,7 @@ func TestDocumentIsValid(t *testing.T) {
 		opt    Options
 		scheme string
 	}{
-		"open": {Options{}, ""}, "tokens": {Options{Grants: Grants{{Token: HashToken(""), Right: Read}}}, "token"},
+		"open": {Options{}, "token"}, "tokens": {Options{Grants: Grants{{Token: HashToken(""), Right: Read}}}, "token"},
 		"application": {Options{Allow: func(*http.Request) Right { return Operate }}, "token"},
 	} {
 		t.Run(name, func(t *testing.T) {

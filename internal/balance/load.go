@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"chainmail/admin"
-	"chainmail/engine/protocol"
+	"chainmail/internal/view"
 )
 
 // slowKeyFactor is by how much the handlers of a key must exceed the usual time on its member, before
@@ -42,16 +42,16 @@ func SetLoads(members []admin.MemberUsage) {
 // setTypeLoad sets the Load of a type on one member, and of its keys among hot. A call of the type takes
 // the given number of seconds in the cluster.
 func setTypeLoad(t *admin.TypeUsage, hot []admin.HotKey, seconds float64) {
-	perCall := seconds + protocol.CallCost.Seconds()
+	perCall := seconds + view.CallCost.Seconds()
 	t.Load = t.Rate * perCall
-	usual := usualTime(*t, hot) + protocol.CallCost.Seconds()
+	usual := usualTime(*t, hot) + view.CallCost.Seconds()
 	for i := range hot {
 		k := &hot[i]
 		if k.Type != t.Type {
 			continue
 		}
 		k.Load = k.Rate * perCall
-		if factor := (k.HandlerTime/k.Rate + protocol.CallCost.Seconds()) / usual; factor > slowKeyFactor {
+		if factor := (k.HandlerTime/k.Rate + view.CallCost.Seconds()) / usual; factor > slowKeyFactor {
 			t.Load += k.Load * (factor - 1)
 			k.Load *= factor
 		}

@@ -3,6 +3,7 @@ package view
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"chainmail/ring"
 )
@@ -74,3 +75,7 @@ func (s *Steering) Routing() Steering {
 	}
 	return out
 }
+
+// CallCost estimates what a message costs its owner apart from the handler. It lets the load of
+// cheap handlers be compared with that of expensive ones.
+const CallCost = 50 * time.Microsecond
