@@ -26,7 +26,7 @@ type ChangeRequest struct {
 	// Replicas are new replica counts. Type "" is the default, for types without a count of their
 	// own.
 	Replicas []Count `json:"replicas,omitempty"`
-	// Weights are new weights for members that stay or are added. Each is a step of the change.
+	// Weights are new weights for members that stay on the ring. Each is a step of the change.
 	Weights []Weight `json:"weights,omitempty"`
 	// Accept has the names of the warnings that do not stop the change, such as WarnReplicas.
 	Accept        []string `json:"accept,omitempty"`
@@ -49,8 +49,8 @@ func (c Count) String() string { return fmt.Sprintf("%s=%d", cmp.Or(c.Type, "def
 
 // Weight is the weight of a member; see Member.Weight.
 type Weight struct {
-	Member string `json:"member"`
-	Weight int    `json:"weight"`
+	Member string `json:"member,omitempty" since:"5"`
+	Weight int    `json:"weight,omitempty" since:"5"`
 }
 
 // String returns a weight in the form m2=3.

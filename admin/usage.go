@@ -31,8 +31,9 @@ type MemberUsage struct {
 type Work struct {
 	Rate        float64 `json:"per_second"`   // messages per second
 	HandlerTime float64 `json:"handler_time"` // seconds per second, so the mean number of handlers that run
-	// Load estimates how many processors the messages keep busy. Unlike HandlerTime, it includes the
-	// cost of a call, and does not grow when handlers wait for each other. See docs/operate/load.md.
+	// Load estimates the seconds per second that the messages take. Unlike HandlerTime, it includes the cost
+	// of a call, and does not grow when the handlers of one member wait for each other. It is not processor
+	// time: handlers that wait for I/O count too. See docs/operate/load.md.
 	Load float64 `json:"load"`
 }
 

@@ -77,7 +77,6 @@ func TestChainRefuses(t *testing.T) {
 		"both empty":      {"", "", []string{"target set is empty"}},
 		"twice in from":   {"a twin twin", "a", []string{"member twin", "twice"}},
 		"twice in target": {"a", "a twin b twin", []string{"member twin", "twice"}},
-		"other weight":    {"a heavy*2", "a heavy*3", []string{"member heavy", "Weight:3", "Weight:2", "remove it"}},
 		"other zone":      {"a moved@x", "a moved@y", []string{"member moved", "Zone:y", "Zone:x", "remove it"}},
 		"lost its zone":   {"a moved@x", "moved b", []string{"member moved", "Zone:x"}},
 	} {

@@ -28,7 +28,7 @@
 // This package is the command line. The running member is in server/internal/agent, and its
 // settings are in server/internal/config. All commands share these files:
 //
-//	main.go, cli.go, clitls.go     Program and exit codes; global flags, the API client and prompts
+//	main.go, cli.go                Program and exit codes; global flags, the API client and prompts
 //	flags.go, files.go             the rules for all flags and variables; files, and - in their place
 //	help.go, examples.go, text.go  the help; tables that are safe to print
 //
@@ -42,6 +42,7 @@
 //	removals.go, upgrade.go, version.go     removals, upgrade and version
 //	loss.go, recover.go                     operator
 //	status.go, ring.go, ui.go               status, health, limits, events, ring and ui
+//	top.go, steer.go                        top; cordon, uncordon, owner and balancer
 //	actors.go, state.go, types.go           actors, kv and counter; states; schemas
 //	erase.go                                actors erase
 //	export.go, import.go                    the export and import of actors and kv

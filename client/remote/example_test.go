@@ -28,7 +28,7 @@ func Example_autoscaler() {
 }
 
 type policy struct {
-	low, high float64 // limits of a member's mean load, in processors that its calls keep busy
+	low, high float64 // limits of the members' mean admin.Work.Load, for handlers that compute
 	least     int     // members
 }
 

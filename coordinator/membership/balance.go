@@ -10,9 +10,9 @@ import (
 
 // Balance is a round of the leader's balancer; see package balance.
 type Balance struct {
-	Revision uint64       // Steering.Revision for which it was planned
-	Moves    []Preference `json:",omitempty"` // each has a Why
-	Reserved []string     `json:",omitempty"` // replaces Steering.Reserved
+	Revision uint64       `json:",omitempty" since:"5"` // Steering.Revision for which it was planned
+	Moves    []Preference `json:",omitempty" since:"5"` // each has a Why
+	Reserved []string     `json:",omitempty" since:"5"` // replaces Steering.Reserved
 }
 
 // maxLeaderPreferences is how many of the leader's preferences a placement keeps. The oldest are dropped.

@@ -81,6 +81,7 @@ func samplePlacement() *membership.Placement {
 	set := []ring.Member{{ID: "a", Zone: "z", Weight: 2, TokenSeed: "c"}, {ID: "b", Weight: 1}}
 	ch := membership.Change{ID: "c-7", Key: "k", Add: []string{"b"}, Remove: []string{"c"}, Members: []string{"a", "b"},
 		Replicas: []membership.Count{{Type: "b", Replicas: 2}}, By: "ops", Why: "more room",
+		Weights: []membership.Weight{{Member: "a", Weight: 2}},
 		Outcome: membership.Aborted, Because: "d died", Paused: true, Started: 3, Ended: 4,
 		Steps: 2, StepDone: 1, StartedAt: 1700000000000, EndedAt: 1700000001000}
 	return &membership.Placement{ClusterID: "c1", Revision: 12, Version: 5, Previous: set[:1], SumKey: [16]byte{1, 15: 0xff},
@@ -94,7 +95,9 @@ func samplePlacement() *membership.Placement {
 		Shift:  &membership.Shift{Release: "a", Count: &membership.Count{Type: "b", Replicas: 2}},
 		Single: true,
 		Departed: []membership.Departure{{Member: "c", Incarnation: 9, Start: 3, Nonce: 4, Cause: membership.CauseDown,
-			Drained: true}},
+			Drained: true, Weight: 2}},
+		Steering: membership.Steering{Revision: 11, Cordoned: []string{"a"}, Reserved: []string{"b"}, IsManual: true,
+			Preferences: []membership.Preference{{Token: 1<<63 + 5, Member: "b", Type: "kv", Key: "k", Why: "hot", Revision: 10}}},
 		HeldBack:          membership.HeldBack{Add: []string{"b"}, Remove: []string{"a"}, Check: "replicas", Why: "too few"},
 		RemovalsSuspended: true,
 		TypeSets: []membership.TypeSet{{ID: 7, Types: []membership.Type{{Name: "b", Replicas: 1, Methods: []string{"add"},

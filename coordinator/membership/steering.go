@@ -11,12 +11,12 @@ import (
 
 // Steer is the command that changes Placement.Steering. Exactly one field is set.
 type Steer struct {
-	Cordon          string      `json:",omitempty"`
-	Uncordon        string      `json:",omitempty"`
-	Prefer          *Preference `json:",omitempty"` // with an empty Member, the key's preference is removed
-	Balance         *Balance    `json:",omitempty"`
-	EnableBalancer  bool        `json:",omitempty"`
-	DisableBalancer bool        `json:",omitempty"`
+	Cordon          string      `json:",omitempty" since:"5"`
+	Uncordon        string      `json:",omitempty" since:"5"`
+	Prefer          *Preference `json:",omitempty" since:"5"` // with an empty Member, the key's preference is removed
+	Balance         *Balance    `json:",omitempty" since:"5"`
+	EnableBalancer  bool        `json:",omitempty" since:"5"`
+	DisableBalancer bool        `json:",omitempty" since:"5"`
 }
 
 // MaxPreferences is how many keys can have an owner that an operator has named. Each client gets the list.

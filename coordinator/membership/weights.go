@@ -24,6 +24,8 @@ func (p *Placement) setWeights(target []ring.Member, weights []Weight) Result {
 			return invalid("member %.64q is out of order; the change must name each weight once, sorted", w.Member)
 		case i < 0:
 			return invalid("member %.64q cannot get a weight, because it would not be on the ring; see: cluster members", w.Member)
+		case !p.Places(w.Member) && !slices.Contains(p.Wanted(), w.Member) && !p.hasWeight(w): // an abort could not undo it
+			return invalid(`member %s joins with the "weight" of its configuration; set that, or change the weight afterwards`, w.Member)
 		case w.Weight < 1 || w.Weight > ring.MaxWeight:
 			return invalid("the weight of member %s cannot be %d; 1 to %d are allowed", w.Member, w.Weight, ring.MaxWeight)
 		}

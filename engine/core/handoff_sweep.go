@@ -95,6 +95,12 @@ func (w *sweep) review(old *placement, needsRepair bool) {
 	}
 	if isOutdated || !v.sameHolders(old) {
 		w.restartPasses()
+	} else if !sameSteering(v.Placement, old.Placement) {
+		// Keys may move every minute, so a long pass that began again each time would never end.
+		x := &w.expediter
+		for _, p := range []*pass{&w.background, &w.due, &w.expired, &w.pending, &x.background, &x.due, &x.pending} {
+			p.repeat()
+		}
 	}
 }
 

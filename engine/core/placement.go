@@ -306,8 +306,7 @@ func (p *placement) sameSweep(old *placement) bool {
 
 // sameHolders reports whether the holders are as eligible to own keys as under old.
 func (p *placement) sameHolders(old *placement) bool {
-	return slices.Equal(p.holders(), old.holders()) && sameTypes(p.Placement, old.Placement) &&
-		sameSteering(p.Placement, old.Placement)
+	return slices.Equal(p.holders(), old.holders()) && sameTypes(p.Placement, old.Placement)
 }
 
 // holders returns this member and those that are in replica sets on Base. The others own no key, and

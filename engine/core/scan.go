@@ -187,6 +187,16 @@ type pass struct {
 	to    uint64 // the highest At that it visits
 	done  bool
 	again protocol.Time // when the next pass may begin
+
+	isRepeated bool // the next pass follows at once
+}
+
+// repeat makes a new pass begin as soon as none is under way.
+func (p *pass) repeat() {
+	p.isRepeated = true
+	if p.done {
+		*p = pass{}
+	}
 }
 
 // isDue reports whether the pass is under way, or the next one may begin.
@@ -210,7 +220,11 @@ func (p *pass) advance(c *copies, x protocol.Index, to uint64, interval protocol
 		return left >= 0 && visit(e)
 	})
 	p.again = c.env.now + interval
-	return p.done
+	ended = p.done
+	if p.isRepeated {
+		p.repeat()
+	}
+	return ended
 }
 
 // rangeWalk is a scan of the copies in a token range that stops when its budget is used up, so

@@ -53,8 +53,8 @@ func (b *Balancer) Step(p *membership.Placement, members []admin.MemberUsage) *m
 	b.samples = nil
 	for _, o := range owners {
 		hasHotKey := o.hottest() >= minHotFraction*o.load
-		begins := o.load >= busyLoad && o.lowestExcess > startExcess && hasHotKey
-		o.needsRelief = begins || b.isSettling && o.lowestExcess > settledExcess
+		isAboveShare := hasHotKey && o.lowestExcess > startExcess || b.isSettling && o.lowestExcess > settledExcess
+		o.needsRelief = o.load >= busyLoad && isAboveShare
 	}
 	moves := plan(p, owners)
 	b.isSettling = moves != nil

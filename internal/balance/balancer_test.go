@@ -207,3 +207,28 @@ func TestBalancerNeverOverrulesAnOperator(t *testing.T) {
 		t.Errorf("got %d preferences after the balancer was disabled, want the operator's 4", got)
 	}
 }
+
+// Among few members, a reservation would leave the others busier than the reserved member was.
+func TestBalancerNeverRaisesThePeak(t *testing.T) {
+	for _, members := range []int{2, 3, 4} {
+		for _, hot := range [][]float64{{0.25}, {0.2, 0.2}, {0.3, 0.15}, {0.2, 0.2, 0.2}, {0.6}} {
+			m := newModel(t, members, 1)
+			cold := 1.0
+			for _, part := range hot {
+				cold -= part
+			}
+			m.setRates(4000*cold, 0)
+			for i, part := range hot {
+				m.rates[m.keysByOwner()[m.p.Base[i%members].ID][i]] = 4000 * part
+			}
+			before := m.excess()
+			m.run(5 * time.Minute)
+			after, rounds := m.excess(), m.rounds
+			m.run(5 * time.Minute)
+			if after > before+0.01 || m.rounds > rounds {
+				t.Errorf("%d members, hot keys %v: from %.2f to %.2f times the least load, and %d later rounds",
+					members, hot, before, after, m.rounds-rounds)
+			}
+		}
+	}
+}

@@ -22,25 +22,24 @@ const (
 )
 
 // plan returns the moves of a round, or nil. A reservation or a release moves many keys whose loads are
-// unknown. So single keys move only in a round that has neither.
+// unknown. So it is the only move of its round.
 func plan(p *membership.Placement, owners []*owner) *membership.Balance {
 	b := &membership.Balance{Revision: p.Steering.Revision, Reserved: slices.Clone(p.Steering.Reserved)}
 	isAnyBusy := slices.ContainsFunc(owners, func(o *owner) bool { return o.load >= busyLoad })
 	for _, o := range owners {
-		switch i, isReserved := slices.BinarySearch(b.Reserved, o.id); {
-		case isReserved && isAnyBusy && o.highestKey < releaseBelow*o.share:
+		i, isReserved := slices.BinarySearch(b.Reserved, o.id)
+		others := unreservedExcept(o, owners, b.Reserved)
+		if isReserved && isAnyBusy && (o.highestKey < releaseBelow*o.share || others.isBurdenedBy(o)) {
 			b.Reserved = slices.Delete(b.Reserved, i, i+1)
-		case !isReserved && o.needsRelief:
-			if k := o.dominantKey(); k != nil {
-				b.Reserved = slices.Insert(b.Reserved, i, o.id)
-				if !k.isFixed {
-					b.Moves = append(b.Moves, k.preference(o, "it alone causes %.2f times that member's share", k.load/o.share))
-				}
-			}
+			return b
 		}
-	}
-	if !slices.Equal(b.Reserved, p.Steering.Reserved) {
-		return b
+		if k := o.dominantKey(others); k != nil && !isReserved && o.needsRelief {
+			b.Reserved = slices.Insert(b.Reserved, i, o.id)
+			if !k.isFixed {
+				b.Moves = append(b.Moves, k.preference(o, "it alone causes %.2f times that member's share", k.load/o.share))
+			}
+			return b
+		}
 	}
 	if b.Moves = moveKeys(owners); b.Moves == nil {
 		return nil
@@ -48,9 +47,31 @@ func plan(p *membership.Placement, owners []*owner) *membership.Balance {
 	return b
 }
 
+// pool is the load and the share of the members that own the keys of reserved ones.
+type pool struct{ load, share float64 }
+
+func unreservedExcept(except *owner, owners []*owner, reserved []string) (sum pool) {
+	for _, o := range owners {
+		if o != except && !slices.Contains(reserved, o.id) {
+			sum.load += o.load
+			sum.share += o.share
+		}
+	}
+	return sum
+}
+
+// ratioWith estimates the load of o, as a multiple of its share, if it has a load of its own and its part of the pool.
+func (p pool) ratioWith(o *owner, own float64) float64 { return own/o.share + p.load/(p.share+o.share) }
+
+// isBurdenedBy reports whether the pool is clearly busier than the reserved member o would be after its release.
+func (p pool) isBurdenedBy(o *owner) bool {
+	return p.load > settledExcess*p.ratioWith(o, o.load)*p.share
+}
+
 // dominantKey returns the key for which a member should be reserved, or nil. That is needed if most of the
 // member's share goes to one key, and its other keys are too many and too cold to be moved one by one.
-func (o *owner) dominantKey() *hotKey {
+// The others must not become as busy as the member is now.
+func (o *owner) dominantKey(others pool) *hotKey {
 	if o.hottest() < reserveFrom*o.share {
 		return nil
 	}
@@ -62,7 +83,9 @@ func (o *owner) dominantKey() *hotKey {
 		}
 	}
 	hasReplicas := len(dominant.targets) > 0 // otherwise the member's other keys may have none either
-	if !hasReplicas || excess(rest, o.share, dominant.load) <= settledExcess {
+	others.load += o.load - dominant.load
+	helps := goalExcess*others.load < others.share*min(rest/o.share, others.ratioWith(o, dominant.load))
+	if !hasReplicas || !helps || excess(rest, o.share, dominant.load) <= settledExcess {
 		return nil
 	}
 	return dominant

@@ -12,25 +12,25 @@ import (
 // a quorum, and epochs still decide who commits. So an entry for a member that is down, removed or no
 // longer a replica has no effect.
 type Steering struct {
-	Revision uint64 `json:"revision"` // of the placement that last changed it
+	Revision uint64 `json:"revision,omitempty" since:"5"` // of the placement that last changed it
 	// Cordoned members own a key only if no other replica can. The IDs are sorted.
-	Cordoned    []string     `json:"cordoned,omitempty"`
-	Preferences []Preference `json:"preferences,omitempty"` // sorted by token
+	Cordoned    []string     `json:"cordoned,omitempty" since:"5"`
+	Preferences []Preference `json:"preferences,omitempty" since:"5"` // sorted by token
 	// Reserved members have a key so hot that the leader keeps other keys away. They own those only if the
 	// other replicas are cordoned, or cannot. The IDs are sorted.
-	Reserved []string `json:"reserved,omitempty"`
-	IsManual bool     `json:"manual,omitempty"` // an operator has disabled the leader's moves
+	Reserved []string `json:"reserved,omitempty" since:"5"`
+	IsManual bool     `json:"manual,omitempty" since:"5"` // an operator has disabled the leader's moves
 }
 
 // Preference names the replica that should own the key with a token.
 type Preference struct {
-	Token  ring.Token `json:"token"`
-	Member string     `json:"member"`
+	Token  ring.Token `json:"token,omitempty" since:"5"`
+	Member string     `json:"member,omitempty" since:"5"`
 	// Clients do not get the other fields.
-	Type     string `json:"type,omitempty"`
-	Key      string `json:"key,omitempty"`      // valid UTF-8, and possibly cut
-	Why      string `json:"why,omitempty"`      // the leader's reason; "" if an operator has named the member
-	Revision uint64 `json:"revision,omitempty"` // at which the leader has made it
+	Type     string `json:"type,omitempty" since:"5"`
+	Key      string `json:"key,omitempty" since:"5"`      // valid UTF-8, and possibly cut
+	Why      string `json:"why,omitempty" since:"5"`      // the leader's reason; "" if an operator has named the member
+	Revision uint64 `json:"revision,omitempty" since:"5"` // at which the leader has made it
 }
 
 // Find returns the index of the Preference for a token, or where it would be inserted.
