@@ -257,7 +257,8 @@ func TestPlanNames(t *testing.T) {
 		have any
 		want []string
 	}{
-		{got, []string{"add", "balance_after", "balance_before", "checks", "estimate", "raft", "remove", "steps", "target", "version"}},
+		{got, []string{"add", "balance_after", "balance_before", "checks", "estimate", "raft", "remove",
+			"shares_after", "shares_before", "steps", "target", "version"}},
 		{first(got["steps"]), []string{"moves", "ranges", "step"}},
 		{first(first(got["steps"]).(map[string]any)["moves"]), []string{"bytes", "fraction", "from", "keys", "to"}},
 		{got["estimate"], []string{"bytes", "dropped", "keys", "silent", "types"}},

@@ -33,7 +33,7 @@ func plan(p *membership.Placement, owners []*owner) *membership.Balance {
 			b.Reserved = slices.Delete(b.Reserved, i, i+1)
 			return b
 		}
-		if k := o.dominantKey(others); k != nil && !isReserved && o.needsRelief {
+		if k := o.dominantKey(others); k != nil && !isReserved {
 			b.Reserved = slices.Insert(b.Reserved, i, o.id)
 			if !k.isFixed {
 				b.Moves = append(b.Moves, k.preference(o, "it alone causes %.2f times that member's share", k.load/o.share))
@@ -72,7 +72,7 @@ func (p pool) isBurdenedBy(o *owner) bool {
 // member's share goes to one key, and its other keys are too many and too cold to be moved one by one.
 // The others must not become as busy as the member is now.
 func (o *owner) dominantKey(others pool) *hotKey {
-	if o.hottest() < reserveFrom*o.share {
+	if !o.needsRelief || o.hottest() < reserveFrom*o.share {
 		return nil
 	}
 	dominant := slices.MaxFunc(o.keys, func(a, b *hotKey) int { return cmp.Compare(a.load, b.load) })
