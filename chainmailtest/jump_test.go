@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"chainmail"
@@ -44,6 +45,7 @@ func TestWriteDuringSkipIsListed(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+				synctest.Wait() // the answer needs only two copies; no time passes, so no repair begins
 				copies, err := c.Any().Admin().Explain(ctx, "meter", "a")
 				if err != nil || len(copies) != 3 {
 					t.Fatalf("got %+v, %v, want three copies", copies, err)
