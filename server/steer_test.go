@@ -18,7 +18,7 @@ func TestSteerByHand(t *testing.T) {
 			t.Error("the cordoned member owns its preferred key")
 		}
 		s.expect("uncordon m1", exitOK)
-		if got, want := s.words("cluster owner list"), "kv/k m1 m1"; !strings.Contains(got, want) {
+		if got, want := s.words("owner list"), "kv/k m1 m1"; !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q in it", got, want)
 		}
 		s.expect("owner unset kv k", exitOK)
@@ -34,7 +34,7 @@ func TestSteerByHand(t *testing.T) {
 		plan := s.file("plan.json", s.do("cluster change plan --weight m1=2 --format json"))
 		s.expect(fmt.Sprint("change apply ", plan), exitOK, "m1=2")
 		s.expect("change apply --members m0,m1,m2 --weight m1=2", exitOK, "nothing is left to change")
-		if got, want := s.words("cluster ring show"), "m1 2 512"; !strings.Contains(got, want) {
+		if got, want := s.words("ring show"), "m1 2 512"; !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q in it", got, want)
 		}
 	})

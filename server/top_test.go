@@ -40,7 +40,7 @@ func TestTopFindsTheHotMemberAndTheLargeKey(t *testing.T) {
 		}
 		s.Settle()
 		largest := func() string {
-			_, table, _ := strings.Cut(s.words("cluster top --limit 1"), "LARGEST KEYS MEMBERS BYTES ")
+			_, table, _ := strings.Cut(s.words("top --limit 1"), "LARGEST KEYS MEMBERS BYTES ")
 			return table
 		}
 		if got := largest(); !strings.HasPrefix(got, `kv/a\tb m0 m1 m2 200`) {

@@ -20,6 +20,7 @@ import (
 const (
 	attemptTimeout = 15 * time.Second // after which another member is asked
 	pollWait       = 5 * time.Second  // for which a member holds a request for a newer placement
+	minAttempt     = time.Second      // the timeout of a shorter one would only hide the last answer
 	retryPause     = 250 * time.Millisecond
 )
 
@@ -132,7 +133,11 @@ func (l *link) read(ctx context.Context, request func(context.Context) error) er
 		if !isUnanswered && code != "not-ready" {
 			return err
 		}
-		if !syncx.Sleep(ctx, retryPause) && l.open.Err() == nil {
+		pause := retryPause
+		if end, ok := ctx.Deadline(); ok && time.Until(end) < minAttempt {
+			pause = minAttempt
+		}
+		if !syncx.Sleep(ctx, pause) && l.open.Err() == nil {
 			return errorx.WithCause(err, ctx.Err())
 		}
 	}

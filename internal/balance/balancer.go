@@ -76,7 +76,7 @@ type owner struct {
 type hotKey struct {
 	typ, name string
 	load      float64
-	targets   []*owner // the other replicas that could own it
+	targets   []*owner // the replicas that could own it, with its owner
 	isFixed   bool     // an operator has named its owner, or it has moved in this round
 }
 
@@ -115,7 +115,7 @@ func summarize(p *membership.Placement, samples [][]admin.MemberUsage) (owners [
 	}
 	for _, o := range owners {
 		for _, k := range o.keys {
-			k.findTargets(p, o, owners)
+			k.findTargets(p, owners)
 		}
 	}
 	return owners
@@ -151,13 +151,13 @@ func lastingKeys(samples [][]admin.MemberUsage, i int) (keys []*hotKey) {
 	return keys
 }
 
-// findTargets sets the targets of a key of the member from, and whether it is fixed.
-func (k *hotKey) findTargets(p *membership.Placement, from *owner, owners []*owner) {
+// findTargets sets the targets of a key, and whether it is fixed.
+func (k *hotKey) findTargets(p *membership.Placement, owners []*owner) {
 	x := membership.NewPreference(k.typ, k.name, "")
 	k.isFixed = p.IsNamed(x.Token)
 	for _, o := range owners {
 		x.Member = o.id
-		if o != from && p.WouldOwn(x) {
+		if p.WouldOwn(x) {
 			k.targets = append(k.targets, o)
 		}
 	}
