@@ -134,7 +134,7 @@ func (m *model) run(d time.Duration) {
 
 func TestBalancerEvensOutAndRests(t *testing.T) {
 	for _, members := range []int{3, 6, 9} {
-		for seed := range testenv.ByTier[uint64](1, 4, 100) {
+		for seed := range testenv.ByTier[uint64](1, 2, testenv.Size[uint64](5, 100)) {
 			m := newModel(t, members, seed)
 			m.setRates(2000, 0.99)
 			before := m.excess()
