@@ -52,7 +52,7 @@ func TestConsoleFindsTheHotMemberAndTheLargeType(t *testing.T) {
 	b.await(`document.querySelector("#work [data-level=warning]")?.closest("tr").innerText.trim().startsWith("m1")`)
 	b.shows("work", "× fair) kv 100 %")
 	b.shows("hot", "kv/"+keys[2][0]+" m2")
-	b.shows("data", "doc 100 %")
+	b.shows("data", "× fair) doc")
 	b.shows("large", "Key Size doc/"+hostile+"4 500KB")
 	b.readable("usage")
 	b.choose(`nav [href="#/actors"]`)
