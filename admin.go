@@ -3,11 +3,14 @@ package chainmail
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"iter"
 
 	"chainmail/admin"
 	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/engine/protocol"
 	"chainmail/internal/status"
 )
 
@@ -83,6 +86,14 @@ type memberChanges struct {
 
 func (c memberChanges) Progress(ctx context.Context, id string) (admin.ChangeProgress, error) {
 	return c.reporter.Progress(ctx, id)
+}
+
+func (c memberChanges) SetOwner(ctx context.Context, typ, key, member string) error {
+	if key == "" || len(key) > protocol.DefaultName {
+		text := fmt.Sprintf("key of type %.64q is %d bytes; 1 to %d are allowed", typ, len(key), protocol.DefaultName)
+		return &coordinator.Refusal{Result: membership.Result{Code: membership.CodeInvalid, Text: text}}
+	}
+	return c.Coordinator.SetOwner(ctx, typ, key, member)
 }
 
 func (c memberChanges) Usage(ctx context.Context) (admin.Usage, error) { return c.reporter.Usage(ctx) }

@@ -18,7 +18,11 @@ func (c *Coordinator) Uncordon(ctx context.Context, member string) error {
 
 // SetOwner implements chainmail.Coordinator.
 func (c *Coordinator) SetOwner(ctx context.Context, typ, key, member string) error {
-	return c.Steer(ctx, "set the owner of a key", membership.Steer{Prefer: new(membership.NewPreference(typ, key, member))})
+	x := membership.NewPreference(typ, key, member)
+	if listed, ok := c.Placement().PreferenceFor(typ, key); ok && member == "" {
+		x.Token = listed.Token
+	}
+	return c.Steer(ctx, "set the owner of a key", membership.Steer{Prefer: &x})
 }
 
 // EnableBalancer implements chainmail.Coordinator.

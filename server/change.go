@@ -84,7 +84,7 @@ func (f *changeFlags) request() (admin.ChangeRequest, error) {
 		id, weight, _ := strings.Cut(w, "=")
 		n, err := strconv.Atoi(weight)
 		if err != nil || id == "" {
-			return q, usage("--weight %s: write MEMBER=N", w)
+			return q, usage("--weight %s: write MEMBER=N, with a whole number", w)
 		}
 		q.Weights = append(q.Weights, membership.Weight{Member: id, Weight: n})
 	}

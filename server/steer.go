@@ -48,6 +48,14 @@ func ownerCmd(c *cli) *cobra.Command {
 	unset := newCommand("unset TYPE KEY", cobra.ExactArgs(2), "Let the cluster choose the owner of a key again")
 	unset.ValidArgsFunction = c.complete(typeArg)
 	unset.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		p, err := api.GetCurrentPlacement.Call(ctx, cl, nil)
+		if err != nil {
+			return err
+		}
+		if _, found := p.PreferenceFor(args[0], args[1]); !found {
+			c.say("nothing has changed, because %s has no preferred owner; see: cluster owner list", keyCell(args[0], args[1]))
+			return nil
+		}
 		if err := cl.SetOwner(ctx, args[0], args[1], ""); err != nil {
 			return err
 		}
@@ -68,7 +76,11 @@ func ownerListCmd(c *cli) *cobra.Command {
 		return c.printResult(owners, err, func(w io.Writer) {
 			fmt.Fprintln(w, "KEY\tPREFERRED\tOWNER\tWHY")
 			for _, x := range owners {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", keyCell(x.Type, x.Key), x.Member, dash(x.Owner), cmp.Or(x.Why, "an operator has named it"))
+				why := cmp.Or(x.Why, "an operator has named "+x.Member)
+				if x.Owner != x.Member {
+					why += "; but " + x.Member + " is cordoned, not available, or no longer a replica"
+				}
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", keyCell(x.Type, x.Key), x.Member, dash(x.Owner), why)
 			}
 		})
 	})

@@ -21,7 +21,14 @@ func TestSteerByHand(t *testing.T) {
 		if got, want := s.words("owner list"), "kv/k m1 m1"; !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q in it", got, want)
 		}
-		s.expect("owner unset kv k", exitOK)
+		s.expect("owner unset kv k", exitOK, "the cluster chooses")
+		s.expect("owner unset kv k", exitOK, "nothing has changed")
+		s.expect("owner set kv "+strings.Repeat("a", 1025)+" m1", exitFailed, "1 to 1024 are allowed")
+		s.expect("owner set kv "+strings.Repeat("a", 1024)+" m1", exitOK)
+		s.expect("owner unset kv "+strings.Repeat("a", 100)+"…", exitOK, "the cluster chooses") // as the list shows it
+		if got := s.words("owner list"); strings.Contains(got, "kv/") {
+			t.Errorf("got %q, want no key", got)
+		}
 		s.expect("events", exitOK, "member m1 is cordoned", "key kv/k runs on member m1, because an operator",
 			"member m1 is no longer cordoned", "key kv/k no longer has a preferred owner")
 

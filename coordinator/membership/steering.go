@@ -35,6 +35,20 @@ func NewPreference(typ, key, member string) Preference {
 		Type: typ, Key: strings.ToValidUTF8(shown, "\uFFFD")}
 }
 
+// PreferenceFor returns the preference of a key. The key may also be given as Preference.Key shows it, because
+// an operator may know only that.
+func (p *Placement) PreferenceFor(typ, key string) (_ Preference, found bool) {
+	all := p.Steering.Preferences
+	i, found := p.Steering.Find(NewPreference(typ, key, "").Token)
+	if !found {
+		i = slices.IndexFunc(all, func(x Preference) bool { return x.Type == typ && x.Key == key })
+	}
+	if i < 0 {
+		return Preference{}, false
+	}
+	return all[i], true
+}
+
 // OwnerAt is like Owner for the key with token t, and follows p.Steering.
 func (p *Placement) OwnerAt(t ring.Token, typ string, set []string) string {
 	return p.Owner(typ, p.Steering.Order(set, p.Steering.Preferred(t)))

@@ -20,8 +20,8 @@ func (p *Placement) setWeights(target []ring.Member, weights []Weight) Result {
 	for n, w := range weights {
 		i := slices.IndexFunc(target, func(m ring.Member) bool { return m.ID == w.Member })
 		switch {
-		case n > 0 && weights[n-1].Member >= w.Member:
-			return invalid("member %.64q is out of order; the change must name each weight once, sorted", w.Member)
+		case n > 0 && weights[n-1].Member >= w.Member: // the coordinator has sorted them
+			return invalid("the change names the weight of member %.64q twice; name it once", w.Member)
 		case i < 0:
 			return invalid("member %.64q cannot get a weight, because it would not be on the ring; see: cluster members", w.Member)
 		case !p.Places(w.Member) && !slices.Contains(p.Wanted(), w.Member) && !p.hasWeight(w): // an abort could not undo it

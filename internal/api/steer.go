@@ -19,8 +19,8 @@ func (h *clusterHandlers) setOwner(ctx context.Context, r *http.Request, _ NoBod
 	if q.Get("type") == "" || q.Get("key") == "" {
 		return struct{}{}, problem("bad-request", `the "type" and "key" parameters are required`)
 	}
-	err := h.coord.SetOwner(ctx, q.Get("type"), q.Get("key"), q.Get("member"))
-	return struct{}{}, hints{"invalid": "cluster ring locate TYPE KEY"}.apply(err)
+	err := h.node.Coordinator().SetOwner(ctx, q.Get("type"), q.Get("key"), q.Get("member"))
+	return struct{}{}, hints{"invalid": "cluster actors schema; cluster ring locate TYPE KEY"}.apply(err)
 }
 
 func (h *clusterHandlers) enableBalancer(ctx context.Context, _ *http.Request, _ NoBody) (struct{}, error) {

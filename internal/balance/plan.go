@@ -46,7 +46,7 @@ func moveKeys(owners []*owner) (moves []membership.Preference) {
 	}
 	for len(moves) < maxMoves {
 		// A large key on a member that cannot make room for it would stay there for good.
-		from, k, to := nextMove(owners, (*owner).canMakeRoom)
+		from, k, to := nextMove(owners, (*owner).hasCapacityFor)
 		if k == nil {
 			from, k, to = nextMove(owners, func(*owner, *hotKey) bool { return true })
 		}
@@ -94,8 +94,8 @@ func nextMove(owners []*owner, accepts func(*owner, *hotKey) bool) (from *owner,
 	return nil, nil, nil
 }
 
-// canMakeRoom reports whether o would be within its share with k, after it gave away all keys but its hottest.
-func (o *owner) canMakeRoom(k *hotKey) bool {
+// hasCapacityFor reports whether o would be within its share with k, after it gave away all keys but its hottest.
+func (o *owner) hasCapacityFor(k *hotKey) bool {
 	stays, hottest := o.load, o.hottest()
 	for _, x := range o.keys {
 		if !x.isFixed && x.load < hottest {

@@ -238,7 +238,7 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	case m.Refilling:
 		return one(v.ages[isRefilling+w.Member], progressHint, "it has lost its copies and fetches them again, or tries its program on them")
 	}
-	return one(stage, progressHint, "it fetches or compares copies, or tries its program on them")
+	return one(stage, progressHint, "it is fetching or checking copies")
 }
 
 const progressHint = "wait; the lines \"filling\" of cluster change status show how far it is"
