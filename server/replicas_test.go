@@ -24,7 +24,7 @@ func TestReplicasFlag(t *testing.T) {
 		{exitUsage, "--replicas kv=: write TYPE=N for one actor type", "change apply --replicas kv="},
 		{exitUsage, "--replicas kv=two: write TYPE=N", "change plan --replicas kv=two"},
 		{exitUsage, "--replicas =2: write TYPE=N", "change apply --replicas =2"},
-		{exitUsage, "--add, --remove, --replace, --members or --replicas", "change apply"},
+		{exitUsage, "--add, --remove, --replace, --members, --weight or --replicas", "change apply"},
 		{exitUsage, `the plan "plan.json" cannot be combined with`, "change apply plan.json --replicas kv=2"},
 		{exitUsage, `the plan "plan.json" cannot be combined with`, "change apply plan.json --remove m1"},
 		{exitFailed, "the replica count of type kv cannot be 0; 1 to 7 are allowed", "change apply --replicas kv=0"},
