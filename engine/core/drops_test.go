@@ -3,8 +3,10 @@ package core
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/view"
 	"chainmail/ring"
 )
 
@@ -240,6 +242,28 @@ func TestComparedRangeSpansOnlyHeldArcsWithTheSamePeers(t *testing.T) {
 		}
 		if joined == 0 {
 			t.Errorf("ring %s: got no range that spans two arcs, want some", members)
+		}
+	}
+}
+
+// The new owner of a key may have passed it already. But keys can move more often than a long pass ends.
+func TestPassOutlastsAMoveAndIsRepeated(t *testing.T) {
+	s := stableSolo(t, "a")
+	halfway := protocol.Position{At: 7}
+	s.sweep.background = pass{next: halfway}
+	s.sweep.pending = pass{done: true, again: protocol.Time(time.Hour)}
+	moved := *s.cluster.placement.Placement
+	moved.Revision++
+	moved.Steering = view.Steering{Revision: moved.Revision, Cordoned: []string{"b"}}
+	s.adopt(&moved)
+	if s.sweep.background.next != halfway || !s.sweep.pending.isDue(0) {
+		t.Fatalf("got the passes %+v and %+v, want the first to go on and the second to begin", s.sweep.background, s.sweep.pending)
+	}
+	for _, wantAnother := range []bool{true, false} {
+		p := &s.sweep.background
+		p.advance(s.sweep.copies, protocol.Background, lastAt, protocol.Time(time.Hour), func(*protocol.Entry) bool { return true })
+		if got := p.isDue(s.sweep.env.now); got != wantAnother {
+			t.Errorf("another pass follows at once: %t, want %t", got, wantAnother)
 		}
 	}
 }
