@@ -16,8 +16,8 @@ STAMP = -X $(shell $(GO) list -m)/server.linkedCommit=$(COMMIT)
 RANDOM_START := $(shell date +%s)000
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
-# All targets use these build flags, and so do the go commands that tests start. So they share what is
-# compiled, and with -trimpath so do all clones. Symbols, debug information and
+# All targets use these build flags, and so do the go commands that tests start. So each package is
+# compiled once, and with -trimpath also only once for all clones. Symbols, debug information and
 # Pebble's C version of zstd would slow down each build and link. To use a debugger, run go directly.
 export CGO_ENABLED = 0
 export GOFLAGS := -trimpath -gcflags=all=-dwarf=false -ldflags=-s $(shell $(GO) env GOFLAGS)
@@ -69,12 +69,6 @@ dist: ## the files of a release in dist/: an archive for each of PLATFORMS, the 
 build check test ci integration: export GOGC = 300
 # check and test reuse the results of unchanged packages.
 check test: RUN_FLAGS =
-# Short tests take less time than their build, and without inlining the compiler needs a third less. The standard
-# library and the engine keep it, because the tests spend their time there. The gate builds as a release does.
-NO_INLINING := '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=$(shell $(GO) list -m)/engine/...=-dwarf=false
-ifeq ($(TIER),-short)
-check test: export GOFLAGS += $(NO_INLINING)
-endif
 
 check: vet ## after each edit: format, vet, the pure packages, a few simulator seeds
 	$(GOTEST) -short $(PURE) ./integration/internal/simtest
@@ -85,6 +79,7 @@ check: vet ## after each edit: format, vet, the pure packages, a few simulator s
 test: ## before each commit: all packages, and one cluster of real processes
 	$(GOTEST) $(TIER) -cpu 1 $(SLOWEST) $$($(GO) list ./... | grep -v '/integration$$')
 	$(GOTEST) $(TIER) -count=1 ./integration
+	$(IN_BENCH) $(GOTEST) $(TIER) ./...
 	cd server/tracing && $(GOTEST) $(TIER) ./...
 
 ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the race detector
@@ -103,13 +98,12 @@ nightly soak:
 test-gate:
 	@mkdir -p bin && rm -f bin/cpu.log
 	$(MAKE) test TIER= RUN_FLAGS="-count=1 -exec \"'$(CURDIR)/.ci/timed'\""
-	$(IN_BENCH) $(GOTEST) ./...
 	@printf 'user\tsystem\telapsed\tseconds of the slowest packages\n' && sort -rn bin/cpu.log | sed -n 1,20p
 
 format: # make nightly installs another version of Go in bin
 	@unformatted=$$(gofmt -l .ci $(filter-out bin/,$(wildcard */ *.go))); test -z "$$unformatted" || { echo "run gofmt -w" $$unformatted; exit 1; }
 
-vet: format ## format, and vet the modules that the gate tests
+vet: format ## format, and vet the modules that make test runs
 	$(GO) vet ./...
 	$(IN_BENCH) $(GO) vet ./...
 	cd server/tracing && $(GO) vet ./...
