@@ -12,7 +12,7 @@ type MemberUsage struct {
 	Work
 
 	Owns       Share `json:"owns"`        // of the ring; see MemberShares
-	Holds      Share `json:"holds"`       // likewise
+	Holds      Share `json:"holds"`       // of the ring; see MemberShares
 	LoadShare  Share `json:"load_share"`  // of the Load of all members; Fair is 0 if it should own no keys
 	BytesShare Share `json:"bytes_share"` // of the bytes of all members' Types
 

@@ -38,6 +38,7 @@
 //	  depart.go, archive.go           let a member leave
 //	Operators' requests
 //	  submit.go, setting.go           changes of members and of settings
+//	  follow.go                       waits for the goal of a change, and follows the placement
 //	  steer.go                        cordons, and the owners of single keys
 //	  plan.go, estimate.go,           what a change would do, and how long it would take
 //	  duration.go, observe.go

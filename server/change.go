@@ -278,10 +278,10 @@ func changeTable(w io.Writer, ch membership.Change) {
 	fmt.Fprintf(w, "change\t%s, %s\n", ch.ID, outcome(ch))
 	fmt.Fprintf(w, "adds\t%s\nremoves\t%s\n", dash(plural.List(ch.Add, " ")), dash(plural.List(ch.Remove, " ")))
 	if len(ch.Replicas) > 0 {
-		fmt.Fprintf(w, "replicas\t%s\n", strings.Join(membership.CountTexts(ch.Replicas), " "))
+		fmt.Fprintf(w, "replicas\t%s\n", strings.Join(membership.Texts(ch.Replicas), " "))
 	}
 	if len(ch.Weights) > 0 {
-		fmt.Fprintf(w, "weights\t%s\n", strings.Join(membership.WeightTexts(ch.Weights), " "))
+		fmt.Fprintf(w, "weights\t%s\n", strings.Join(membership.Texts(ch.Weights), " "))
 	}
 	fmt.Fprintf(w, "steps\t%d of %d done\n", ch.StepDone, ch.Steps)
 	fmt.Fprintf(w, "%s\t%s\n", map[bool]string{true: "took", false: "running for"}[ch.EndedAt != 0], elapsed(ch))
@@ -508,7 +508,7 @@ func changeListCmd(c *cli) *cobra.Command {
 			for _, x := range l.Changes {
 				fmt.Fprintf(w, "%s\t%s\t%d/%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, outcome(x), x.StepDone, x.Steps,
 					dash(plural.List(x.Add, ",")), dash(plural.List(x.Remove, ",")),
-					dash(strings.Join(membership.CountTexts(x.Replicas), ",")), dash(strings.Join(membership.WeightTexts(x.Weights), ",")),
+					dash(strings.Join(membership.Texts(x.Replicas), ",")), dash(strings.Join(membership.Texts(x.Weights), ",")),
 					elapsed(x), dash(x.By), dash(x.Why))
 			}
 		})

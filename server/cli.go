@@ -49,8 +49,7 @@ type input struct {
 	isTerminal bool
 }
 
-// network creates the HTTP transport of each API client, so that tests can replace TCP. The TLS
-// configuration may be nil.
+// network creates the HTTP transport of each API client, so that tests can replace TCP.
 type network interface {
 	newTransport() *http.Transport
 }

@@ -28,8 +28,7 @@ const (
 var refusals = []string{"stale", "change-running", "unknown-member", "unknown-change", "invalid", "not-ready",
 	"key-reused", "warning", "cluster-version"}
 
-// link keeps requests going while members come and go, and gives their errors the meaning that they have
-// on a member.
+// link retries requests while members join and leave. Its errors match the same sentinels as those of a member.
 type link struct {
 	api       *api.Client
 	seeds     []string
@@ -104,7 +103,7 @@ func (l *link) write(ctx context.Context, request func(context.Context) error) e
 	return err
 }
 
-// read repeats a request until a member answers it for good, or until ctx ends.
+// read repeats a request until it gets a final answer, or until ctx ends.
 func (l *link) read(ctx context.Context, request func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -26,13 +26,14 @@ func (p *Placement) IsNamed(t ring.Token) bool {
 	return found && !isLeaders(p.Steering.Preferences[i])
 }
 
-// WouldOwn reports whether the member of a preference would own its key now.
-func (p *Placement) WouldOwn(x Preference) bool {
-	if p.checkPreference(x).Code != CodeOK {
-		return false
+// PossibleOwners returns the replicas that would own the key with token t now, if they were preferred.
+func (p *Placement) PossibleOwners(t ring.Token, typ string) []string {
+	layout, err := p.Layout()
+	if err != nil || !p.wasRegistered(typ) || p.Count(typ) == Pinned {
+		return nil
 	}
-	layout, _ := p.Layout() // checkPreference has built it
-	return p.Owner(x.Type, p.Steering.Order(layout.Replicas(x.Token, p.Count(x.Type)), x.Member)) == x.Member
+	set := layout.Replicas(t, p.Count(typ))
+	return slices.DeleteFunc(slices.Clone(set), func(id string) bool { return p.Owner(typ, p.Steering.Order(set, id)) != id })
 }
 
 // MayBalance reports whether the leader may move keys now.

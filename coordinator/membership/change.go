@@ -239,7 +239,7 @@ func (p *Placement) Changes() []Change {
 			ch.Add = withInherited(ch.Add, before.Add, named)
 			ch.Remove = withInherited(ch.Remove, before.Remove, named)
 			ch.Replicas = countsWith(ch.Replicas, before.Replicas)
-			ch.Weights = weightsWith(ch.Weights, before.Weights)
+			ch.Weights = mergeByName(ch.Weights, before.Weights, func(w Weight) string { return w.Member })
 		}
 	}
 	slices.Reverse(out)

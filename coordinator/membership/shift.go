@@ -27,10 +27,10 @@ func (s Shift) String() string {
 	return s.Count.String()
 }
 
-// CountTexts formats replica counts for display, each in the form cart=3.
-func CountTexts(counts []Count) (out []string) {
-	for _, c := range counts {
-		out = append(out, c.String())
+// Texts formats replica counts or weights for display, each in the form cart=3.
+func Texts[T fmt.Stringer](list []T) (out []string) {
+	for _, x := range list {
+		out = append(out, x.String())
 	}
 	return out
 }
@@ -191,13 +191,18 @@ func (p *Placement) CountsAfter(c ChangeCommand) []Count {
 // countsWith merges two lists of replica counts and sorts the result by type. For a type that is
 // in both, counts overrides older.
 func countsWith(counts, older []Count) []Count {
-	out := slices.Clone(counts)
+	return mergeByName(counts, older, func(c Count) string { return c.Type })
+}
+
+// mergeByName returns newer, and the entries of older with other names, sorted by name.
+func mergeByName[T any](newer, older []T, name func(T) string) []T {
+	out := slices.Clone(newer)
 	for _, x := range older {
-		if !slices.ContainsFunc(out, func(o Count) bool { return o.Type == x.Type }) {
+		if !slices.ContainsFunc(out, func(o T) bool { return name(o) == name(x) }) {
 			out = append(out, x)
 		}
 	}
-	slices.SortFunc(out, func(a, b Count) int { return cmp.Compare(a.Type, b.Type) })
+	slices.SortFunc(out, func(a, b T) int { return cmp.Compare(name(a), name(b)) })
 	return out
 }
 

@@ -180,7 +180,7 @@ func (p *Placement) checkPreference(x Preference) Result {
 	return Result{}
 }
 
-// pruneSteering forgets the members that have left for good. A new member with the same ID must not
+// pruneSteering drops the members that have left permanently. A new member with the same ID must not
 // inherit a cordon.
 func (p *draft) pruneSteering() {
 	isGone := memoize(func(id string) bool { return !p.mayReturn(id) })

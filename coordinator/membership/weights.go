@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"cmp"
 	"slices"
 
 	"chainmail/internal/upgrade"
@@ -12,7 +11,7 @@ import (
 // They differ until the step that changes it has ended. So the request outlasts a change of the leader
 // that takes the member off the ring and puts it back.
 
-// setWeights gives members of the target the weights that a change names.
+// setWeights applies the weights of a change to its target.
 func (p *Placement) setWeights(target []ring.Member, weights []Weight) Result {
 	if len(weights) > 0 && p.Cluster() < upgrade.Steering {
 		return p.TooEarly([]byte{upgrade.Steering})
@@ -24,7 +23,7 @@ func (p *Placement) setWeights(target []ring.Member, weights []Weight) Result {
 			return invalid("the change names the weight of member %.64q twice; name it once", w.Member)
 		case i < 0:
 			return invalid("member %.64q cannot get a weight, because it would not be on the ring; see: cluster members", w.Member)
-		case !p.Places(w.Member) && !slices.Contains(p.Wanted(), w.Member) && !p.hasWeight(w): // an abort could not undo it
+		case !p.belongsOnRing(w.Member) && !p.hasWeight(w): // an abort could not undo it
 			return invalid(`member %s joins with the "weight" of its configuration; set that, or change the weight afterwards`, w.Member)
 		case w.Weight < 1 || w.Weight > ring.MaxWeight:
 			return invalid("the weight of member %s cannot be %d; 1 to %d are allowed", w.Member, w.Weight, ring.MaxWeight)
@@ -52,21 +51,10 @@ func (p *Placement) hasWeight(w Weight) bool {
 // KeepsWeight reports whether a member's weight stays when it registers. Its configuration only has
 // the weight with which it first joins the ring.
 func (p *Placement) KeepsWeight(old Member) bool {
-	belongsOnRing := p.Places(old.ID) || slices.Contains(p.Wanted(), old.ID)
-	return p.Cluster() >= upgrade.Steering && belongsOnRing && old.Weight != 0 // 0: it left at an earlier version
+	return p.Cluster() >= upgrade.Steering && p.belongsOnRing(old.ID) && old.Weight != 0 // 0: it left at an earlier version
 }
 
-// weightsWith returns weights, and those of older for the other members, sorted.
-func weightsWith(weights, older []Weight) []Weight {
-	byMember := func(a, b Weight) int { return cmp.Compare(a.Member, b.Member) }
-	all := slices.SortedStableFunc(slices.Values(slices.Concat(weights, older)), byMember)
-	return slices.CompactFunc(all, func(a, b Weight) bool { return a.Member == b.Member })
-}
-
-// WeightTexts formats weights for display, each in the form m2=3.
-func WeightTexts(weights []Weight) (out []string) {
-	for _, w := range weights {
-		out = append(out, w.String())
-	}
-	return out
+// belongsOnRing reports whether a member is on the ring, is about to be, or will be put back on it.
+func (p *Placement) belongsOnRing(id string) bool {
+	return p.Places(id) || slices.Contains(p.Wanted(), id)
 }

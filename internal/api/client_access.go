@@ -24,11 +24,13 @@ type Access struct {
 }
 
 // NewClient reads the files, and returns a client that sends its requests through t.
-func (a Access) NewClient(t *http.Transport) (_ *Client, err error) {
-	if t.TLSClientConfig, err = a.readTLS(); err != nil {
+func (a Access) NewClient(t *http.Transport) (*Client, error) {
+	config, err := a.readTLS()
+	if err != nil {
 		return nil, err
 	}
-	if t.TLSClientConfig != nil {
+	if config != nil {
+		t.TLSClientConfig = config
 		a.rereadTLS(t)
 	}
 	token, err := a.readToken()

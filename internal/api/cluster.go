@@ -287,11 +287,11 @@ func (h *clusterHandlers) finalizeUpgrade(
 }
 
 func (h *clusterHandlers) locate(_ context.Context, r *http.Request, _ NoBody) (admin.Location, error) {
-	q := r.URL.Query()
-	if q.Get("type") == "" || q.Get("key") == "" {
-		return admin.Location{}, problem("bad-request", `the "type" and "key" parameters are required`)
+	typ, key, err := typeAndKeyParams(r)
+	if err != nil {
+		return admin.Location{}, err
 	}
-	return h.node.Admin().Locate(q.Get("type"), q.Get("key"))
+	return h.node.Admin().Locate(typ, key)
 }
 
 // ChangeList lists the running change first, then the ended ones, newest first.

@@ -221,3 +221,12 @@ func mapSlice[A, B any](list []A, f func(A) B) []B {
 	}
 	return out
 }
+
+// typeAndKeyParams returns the query parameters that name a key.
+func typeAndKeyParams(r *http.Request) (typ, key string, _ error) {
+	q := r.URL.Query()
+	if q.Get("type") == "" || q.Get("key") == "" {
+		return "", "", problem("bad-request", `the "type" and "key" parameters are required`)
+	}
+	return q.Get("type"), q.Get("key"), nil
+}

@@ -15,11 +15,11 @@ func (h *clusterHandlers) uncordon(ctx context.Context, r *http.Request, _ NoBod
 }
 
 func (h *clusterHandlers) setOwner(ctx context.Context, r *http.Request, _ NoBody) (struct{}, error) {
-	q := r.URL.Query()
-	if q.Get("type") == "" || q.Get("key") == "" {
-		return struct{}{}, problem("bad-request", `the "type" and "key" parameters are required`)
+	typ, key, err := typeAndKeyParams(r)
+	if err != nil {
+		return struct{}{}, err
 	}
-	err := h.node.Coordinator().SetOwner(ctx, q.Get("type"), q.Get("key"), q.Get("member"))
+	err = h.node.Coordinator().SetOwner(ctx, typ, key, r.URL.Query().Get("member"))
 	return struct{}{}, hints{"invalid": "cluster actors schema; cluster ring locate TYPE KEY"}.apply(err)
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/ring"
 )
 
 // Interval is the time between two calls of Balancer.Step. The first sample after any change is
@@ -26,7 +27,7 @@ const (
 	minHotFraction = 0.02
 )
 
-// Balancer decides which hot keys the leader gives to other replicas. The zero value has seen nothing.
+// Balancer decides which hot keys the leader moves to other replicas. The zero value has seen nothing.
 type Balancer struct {
 	placement  *membership.Placement // of the last sample
 	last       []admin.MemberUsage
@@ -75,6 +76,7 @@ type owner struct {
 // hotKey is a key with its mean load.
 type hotKey struct {
 	typ, name string
+	token     ring.Token
 	load      float64
 	targets   []*owner // the replicas that could own it, with its owner
 	isFixed   bool     // an operator has named its owner, or it has moved in this round
@@ -135,7 +137,7 @@ func ownersLoad(members []admin.MemberUsage) (sum float64) {
 // only for seconds would gain nothing.
 func lastingKeys(samples [][]admin.MemberUsage, i int) (keys []*hotKey) {
 	for _, first := range samples[0][i].Hot {
-		k, seen := &hotKey{typ: first.Type, name: first.Key}, 0
+		k, seen := &hotKey{typ: first.Type, name: first.Key, token: ring.KeyToken(ring.HashV1, first.Type, first.Key)}, 0
 		for _, members := range samples {
 			for _, x := range members[i].Hot {
 				if x.Type == k.typ && x.Key == k.name {
@@ -153,11 +155,10 @@ func lastingKeys(samples [][]admin.MemberUsage, i int) (keys []*hotKey) {
 
 // findTargets sets the targets of a key, and whether it is fixed.
 func (k *hotKey) findTargets(p *membership.Placement, owners []*owner) {
-	x := membership.NewPreference(k.typ, k.name, "")
-	k.isFixed = p.IsNamed(x.Token)
+	k.isFixed = p.IsNamed(k.token)
+	possible := p.PossibleOwners(k.token, k.typ)
 	for _, o := range owners {
-		x.Member = o.id
-		if p.WouldOwn(x) {
+		if slices.Contains(possible, o.id) {
 			k.targets = append(k.targets, o)
 		}
 	}

@@ -5,4 +5,5 @@
 //	load.go, shares.go    what `cluster top` shows
 //	balancer.go           when to move keys
 //	plan.go               which keys to move, and where
+//	reserve.go            which member to reserve for one key
 package balance

@@ -26,7 +26,8 @@ func plan(p *membership.Placement, owners []*owner) *membership.Balance {
 		return b
 	}
 	b := newRound(p)
-	if b.Moves = moveKeys(owners); b.Moves == nil {
+	b.Moves = moveKeys(owners)
+	if b.Moves == nil {
 		return nil
 	}
 	return b
@@ -45,7 +46,7 @@ func moveKeys(owners []*owner) (moves []membership.Preference) {
 		measured[o] = o.load / o.share
 	}
 	for len(moves) < maxMoves {
-		// A large key on a member that cannot make room for it would stay there for good.
+		// A large key on a member without capacity for it could never move again.
 		from, k, to := nextMove(owners, (*owner).hasCapacityFor)
 		if k == nil {
 			from, k, to = nextMove(owners, func(*owner, *hotKey) bool { return true })

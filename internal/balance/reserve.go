@@ -3,6 +3,7 @@ package balance
 import (
 	"cmp"
 	"slices"
+	"sync"
 
 	"chainmail/coordinator/membership"
 )
@@ -19,9 +20,8 @@ const (
 // make the others busier still, so a forecast decides.
 func planReservation(p *membership.Placement, owners []*owner) *membership.Balance {
 	isAnyBusy := slices.ContainsFunc(owners, func(o *owner) bool { return o.load >= busyLoad })
-	helps := func(b *membership.Balance) bool {
-		return settledExcess*forecast(p, owners, b) < forecast(p, owners, newRound(p))
-	}
+	unchanged := sync.OnceValue(func() float64 { return forecast(p, owners, newRound(p)) })
+	helps := func(b *membership.Balance) bool { return settledExcess*forecast(p, owners, b) < unchanged() }
 	for _, o := range owners {
 		b := newRound(p)
 		switch i, isReserved := slices.BinarySearch(b.Reserved, o.id); {
@@ -72,9 +72,8 @@ func forecast(p *membership.Placement, owners []*owner, b *membership.Balance) (
 		coldLoad := o.load
 		for _, k := range o.keys {
 			coldLoad -= k.load
-			x := membership.NewPreference(k.typ, k.name, "")
-			to := after[next.OwnerAt(x.Token, k.typ, layout.Replicas(x.Token, max(p.Count(k.typ), 1)))]
-			isKept := slices.ContainsFunc(b.Moves, func(m membership.Preference) bool { return m.Token == x.Token })
+			to := after[next.OwnerAt(k.token, k.typ, layout.Replicas(k.token, max(p.Count(k.typ), 1)))]
+			isKept := slices.ContainsFunc(b.Moves, func(m membership.Preference) bool { return m.Token == k.token })
 			if to == nil || isKept || len(k.targets) <= 1 {
 				to = after[o.id]
 			}

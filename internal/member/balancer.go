@@ -8,7 +8,7 @@ import (
 	"chainmail/internal/syncx"
 )
 
-// runBalancer gives the hot keys of busy members to other replicas while this member leads, until it stops.
+// runBalancer moves hot keys from busy members to other replicas while this member leads, until it stops.
 func (e *env) runBalancer() {
 	var balancer balance.Balancer
 	for syncx.Sleep(e.ctx, balance.Interval) {

@@ -210,7 +210,7 @@ func changes(old, list []membership.Change) (out []string) {
 func describeStart(ch membership.Change) string {
 	text := "change " + ch.ID + " begins:"
 	members := []string{"+" + strings.Join(ch.Add, " +"), "-" + strings.Join(ch.Remove, " -")}
-	for _, x := range append(members, membership.CountTexts(ch.Replicas)...) {
+	for _, x := range append(members, membership.Texts(ch.Replicas)...) {
 		if len(x) > 1 {
 			text += " " + x
 		}

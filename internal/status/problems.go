@@ -474,7 +474,7 @@ func describeChange(ch membership.Change) string {
 	case remove != "":
 		return "removing " + remove
 	case len(ch.Weights) > 0:
-		return "changing weights: " + plural.List(membership.WeightTexts(ch.Weights), ", ")
+		return "changing weights: " + plural.List(membership.Texts(ch.Weights), ", ")
 	}
 	return "changing the number of copies"
 }

@@ -24,7 +24,7 @@ func (s *Script) drawSteering() {
 	}
 }
 
-// attempt gives a member one of an operator's requests, and reports whether it has succeeded. Other
+// attempt sends an operator's request to a member, and reports whether it has succeeded. Other
 // faults may prevent that, and no model depends on it.
 func (w injector) attempt(request func(context.Context, *coordinator.Coordinator) error) bool {
 	n := w.newest()
@@ -64,7 +64,7 @@ func (w injector) moveKeys(e Event) {
 	}
 }
 
-// reweigh gives a member the weight e.Whom, and later the weight 1 again. It aborts some of these changes.
+// reweigh sets a member's weight to e.Whom, and later to 1 again. It aborts some of these changes.
 func (w injector) reweigh(e Event) {
 	for _, weight := range []int{e.Whom, 1} {
 		w.attempt(func(ctx context.Context, c *coordinator.Coordinator) error {

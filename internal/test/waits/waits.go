@@ -83,7 +83,7 @@ func cordon(ctx context.Context, n *chainmail.Node, subject string) error {
 	return errors.Join(err, n.Coordinator().Uncordon(ctx, subject))
 }
 
-// moveHotKeys gives ten hot keys to their last replicas.
+// moveHotKeys moves ten hot keys to their last replicas.
 func moveHotKeys(ctx context.Context, n *chainmail.Node, _ string) error {
 	for i := range 10 {
 		at, err := n.Admin().Locate("kv", key(i))
