@@ -148,10 +148,8 @@ func (r *Reporter) usageMetrics(put func(*Metric, float64, ...string)) {
 		put(metricHandlerRuns, sum.Calls, typ)
 		put(metricHandlerTime, sum.Seconds, typ)
 	}
-	if len(work.Hot) > 0 {
-		put(metricBusiestKey, work.Hot[0].Rate.Calls, work.Hot[0].Key.Type)
-	}
-	if len(work.Large) > 0 {
-		put(metricLargestKey, float64(work.Large[0].Bytes), work.Large[0].Key.Type)
-	}
+	// Without such a key, the value is 0 and the type is empty, so that the metric always exists.
+	busiest, largest := append(work.Hot, core.HotKey{})[0], append(work.Large, core.LargeKey{})[0]
+	put(metricBusiestKey, busiest.Rate.Calls, busiest.Key.Type)
+	put(metricLargestKey, float64(largest.Bytes), largest.Key.Type)
 }
