@@ -99,7 +99,7 @@ func balancerCmd(c *cli) *cobra.Command {
 		})
 		return cmd
 	}
-	return newGroup("balancer", "Control whether the leader gives hot keys to other replicas",
+	return newGroup("balancer", "Control whether the leader moves hot keys to other replicas",
 		action("disable", "Keep the leader from moving hot keys, and undo its moves", (*api.Client).DisableBalancer),
 		action("enable", "Let the leader move hot keys again", (*api.Client).EnableBalancer))
 }

@@ -96,7 +96,7 @@ func (l *link) Await(ctx context.Context, met func(*membership.Placement) bool) 
 
 // write is read for a request that changes the cluster.
 func (l *link) write(ctx context.Context, request func(context.Context) error) error {
-	err := l.read(ctx, request)
+	err := l.read(api.WithOneRequest(ctx), request)
 	if errors.Is(err, chainmail.ErrNoLeader) || errors.Is(err, rpc.ErrClosed) {
 		return errorx.WithCause(err, rpc.ErrUnknownOutcome) // an earlier attempt may have reached a leader
 	}

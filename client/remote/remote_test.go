@@ -39,6 +39,8 @@ type served struct {
 	t     *testing.T
 	web   *chainmailtest.Network
 	token atomic.Value // that may operate; "look" may read
+	// afterRequest, if set, runs after a member has handled a request, and before it sends a short answer.
+	afterRequest func(*http.Request)
 }
 
 func httpAddr(i int) string { return chainmailtest.Address(fmt.Sprint("m", i)) }
@@ -66,7 +68,12 @@ func (s *served) serve(i int) {
 		rights := map[any]httpapi.Right{s.token.Load(): httpapi.Operate, "look": httpapi.Read}
 		return rights[strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")]
 	}})
-	server := &http.Server{Handler: h}
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.ServeHTTP(w, r)
+		if s.afterRequest != nil {
+			s.afterRequest(r)
+		}
+	})}
 	go server.Serve(l)
 	go func() {
 		select {
@@ -210,6 +217,28 @@ func TestErrorsMatchTheSameSentinels(t *testing.T) {
 		_, err = co.Placement(within(t, time.Minute))
 		matches("minority", err, chainmail.ErrNoLeader)
 		matches("minority", err, context.DeadlineExceeded)
+	})
+}
+
+func TestRetriedCordonDoesNotUndoALaterUncordon(t *testing.T) {
+	inBubble(t, func(t *testing.T, s *served) {
+		var attempts atomic.Int32
+		s.afterRequest = func(r *http.Request) {
+			if r.Method != http.MethodPost || attempts.Add(1) > 1 {
+				return
+			}
+			if err := s.Node(1).Coordinator().Uncordon(t.Context(), "m2"); err != nil {
+				t.Error(err)
+			}
+			<-r.Context().Done() // the answer is lost
+		}
+		co := s.dial(s.config())
+		if err := co.Cordon(t.Context(), "m2"); !errors.Is(err, chainmail.ErrRefused) || attempts.Load() != 2 {
+			t.Errorf("after %d attempts, Cordon returns %v; want a refusal of the second", attempts.Load(), err)
+		}
+		if p, err := co.Placement(t.Context()); err != nil || len(p.Cordoned) > 0 {
+			t.Errorf("the cordoned members are %v, want none; error %v", p.Cordoned, err)
+		}
 	})
 }
 

@@ -250,23 +250,39 @@ func (c *Client) do(ctx context.Context, method, path string, retry retryPolicy,
 	return err
 }
 
-// sharedRequest is a value of a context. It makes several calls of doWithRetries attempts of one
-// request, so that an abandoned one has no effect after a later one has been answered.
+// sharedRequest is what the attempts of one request have in common.
 type sharedRequest struct {
-	id       string
-	isRepeat bool
+	id   string // the request ID; empty before the first attempt
+	seen uint64 // the value of seenParameter; 0 before the first attempt
 }
 
 type sharedRequestKey struct{}
 
+// WithOneRequest returns a context whose calls are attempts of one request, which the caller makes one after the
+// other. An abandoned attempt then has no effect after a later one, and a later one undoes no other request.
+func WithOneRequest(ctx context.Context) context.Context {
+	return context.WithValue(ctx, sharedRequestKey{}, &sharedRequest{})
+}
+
+// sharedRequestOf returns the request of WithOneRequest, or else a new one.
+func sharedRequestOf(ctx context.Context) *sharedRequest {
+	if shared, ok := ctx.Value(sharedRequestKey{}).(*sharedRequest); ok {
+		return shared
+	}
+	return &sharedRequest{}
+}
+
 // doWithRetries sends a request to the endpoints in turn until it succeeds, fails with an error
 // that is not retryable, or runs out of time.
 func (c *Client) doWithRetries(ctx context.Context, method, path string, retry retryPolicy, in, out any) error {
-	// Restore calls this several times for one batch, and all attempts need the same request ID.
-	shared, _ := ctx.Value(sharedRequestKey{}).(sharedRequest)
-	id := ""
+	id, isRepeat := "", false
 	if retry == retryWithKey {
-		id = cmp.Or(shared.id, coordinator.NewKey())
+		shared := sharedRequestOf(ctx)
+		isRepeat = shared.id != ""
+		if !isRepeat {
+			shared.id = coordinator.NewKey()
+		}
+		id = shared.id
 	}
 	began, uncertain := time.Now(), false // uncertain: an attempt may have taken effect
 	payload, isBinary := in.(binaryBody)
@@ -300,7 +316,7 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 		}
 		switch {
 		case id == "":
-		case uncertain || shared.isRepeat: // an age above 0 marks a repeat
+		case uncertain || isRepeat: // an age above 0 marks a repeat
 			h.Set(attemptHeader, id+" "+max(time.Since(began), time.Nanosecond).String())
 		default:
 			h.Set(attemptHeader, id+" 0s")

@@ -243,11 +243,15 @@ func (r Route[In, Out]) Call(ctx context.Context, c *Client, in In) (Out, error)
 // call is like Route.Call, but decodes the answer into out. in and out may be nil.
 func (r routeTarget) call(ctx context.Context, c *Client, in, out any) error {
 	if r.retry == retrySetting {
-		p, err := GetCurrentPlacement.Call(ctx, c, nil)
-		if err != nil {
-			return err
+		shared := sharedRequestOf(ctx)
+		if shared.seen == 0 {
+			p, err := GetCurrentPlacement.Call(ctx, c, nil)
+			if err != nil {
+				return err
+			}
+			shared.seen = p.Revision
 		}
-		r.query = strings.TrimPrefix(fmt.Sprintf("%s&%s=%d", r.query, seenParameter.name, p.Revision), "&")
+		r.query = strings.TrimPrefix(fmt.Sprintf("%s&%s=%d", r.query, seenParameter.name, shared.seen), "&")
 	}
 	return c.do(ctx, r.method, r.pathAndQuery(), r.retry, in, out)
 }

@@ -312,7 +312,7 @@ var (
 	})
 	enableBalancer = jsonRoute((*clusterHandlers).enableBalancer, route{
 		pattern: "POST /v1/balancer:enable", name: "enableBalancer", right: Operate, tag: loadTag,
-		summary: "Let the leader give hot keys to other replicas, which is the default",
+		summary: "Let the leader move hot keys to other replicas, which is the default",
 		query:   timeoutOnly,
 		retry:   retrySetting,
 	})

@@ -233,10 +233,9 @@ func (c *Client) Snapshot(ctx context.Context, q snapshot.Query, clusterVersion 
 func (c *Client) Restore(ctx context.Context, keys []snapshot.Key, clusterVersion int, pause string, o RestoreOptions,
 ) (out Restored, err error) {
 	q := RestoreRequest{Keys: snapshot.Pack(keys), RestoreOptions: o, ClusterVersion: newPageVersion(clusterVersion), Pause: pause}
-	request := sharedRequest{id: coordinator.NewKey()}
+	ctx = WithOneRequest(ctx)
 	send := func(ctx context.Context) error {
-		out, err = restoreKeys.Call(context.WithValue(ctx, sharedRequestKey{}, request), c, q)
-		request.isRepeat = true
+		out, err = restoreKeys.Call(ctx, c, q)
 		return err
 	}
 	if !o.Overwrite || o.DryRun { // it may then run twice, so it can be repeated for longer than the dedup table lasts
