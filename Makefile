@@ -37,6 +37,11 @@ export RAPID_SEED = $(CHAINMAIL_SEED)
 
 # These packages start first, so that none of them runs alone at the end.
 SLOWEST := ./integration/inprocess ./integration/internal/whole ./integration/internal/simtest
+# These test only tools, or hardly anything with -short. make test saves their builds, and the gate runs them.
+SLOW_TO_BUILD := ./examples ./integration/internal/stored/... ./integration/internal/whole ./internal/test/waits
+# These run the go command. go test cannot tell whether its results have changed, and beside the other packages
+# it would compile what go test is compiling too.
+RUN_GO := . ./integration
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/protocol ./internal/actors/dedup ./internal/actors/due \
 	./internal/actors/kinds ./internal/actors/codec ./engine/wire ./internal/detector
@@ -75,11 +80,10 @@ check: vet ## after each edit: format, vet, the pure packages, a few simulator s
 
 # With one processor each, members in virtual time need a third less time, because their goroutines wake no
 # threads. The race detector and the later tiers use all processors.
-# ./integration always runs, because go test cannot tell whether the binary that it builds has changed.
-test: ## before each commit: all packages, and one cluster of real processes
-	$(GOTEST) $(TIER) -cpu 1 $(SLOWEST) $$($(GO) list ./... | grep -v '/integration$$')
-	$(GOTEST) $(TIER) -count=1 ./integration
-	$(IN_BENCH) $(GOTEST) $(TIER) ./...
+test: LEFT_OUT = $(RUN_GO) $(if $(filter -short,$(TIER)),$(SLOW_TO_BUILD))
+test: ## before each commit: the short tests of the product, and one cluster of real processes
+	$(GOTEST) $(TIER) -cpu 1 $$($(GO) list $(SLOWEST) ./... | grep -vxF "$$($(GO) list $(LEFT_OUT))")
+	$(GOTEST) $(TIER) -count=1 $(RUN_GO)
 	cd server/tracing && $(GOTEST) $(TIER) ./...
 
 ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the race detector
@@ -98,12 +102,13 @@ nightly soak:
 test-gate:
 	@mkdir -p bin && rm -f bin/cpu.log
 	$(MAKE) test TIER= RUN_FLAGS="-count=1 -exec \"'$(CURDIR)/.ci/timed'\""
+	$(IN_BENCH) $(GOTEST) ./...
 	@printf 'user\tsystem\telapsed\tseconds of the slowest packages\n' && sort -rn bin/cpu.log | sed -n 1,20p
 
 format: # make nightly installs another version of Go in bin
 	@unformatted=$$(gofmt -l .ci $(filter-out bin/,$(wildcard */ *.go))); test -z "$$unformatted" || { echo "run gofmt -w" $$unformatted; exit 1; }
 
-vet: format ## format, and vet the modules that make test runs
+vet: format ## format, and vet the modules that the gate tests
 	$(GO) vet ./...
 	$(IN_BENCH) $(GO) vet ./...
 	cd server/tracing && $(GO) vet ./...

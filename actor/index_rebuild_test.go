@@ -67,6 +67,7 @@ func (r *userRollout) wantRebuilt(key, mail string) {
 }
 
 func TestIndexIsRebuiltWhenItsValuesChange(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, next := range lowerCasePrograms() {
 		// With five members, two have no copy of the only key whose value changes.
 		for _, members := range []int{3, 5} {

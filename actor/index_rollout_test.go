@@ -287,6 +287,7 @@ func (r *userRollout) awaitFailed(keys int) string {
 }
 
 func TestBadKeyAffectsOnlyItself(t *testing.T) {
+	testenv.SkipIfShort(t)
 	isBad := func(u *user) error {
 		if u.Age == 13 {
 			return errors.New("unlucky")

@@ -21,6 +21,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/host"
 	"chainmail/internal/member"
+	"chainmail/internal/test/testenv"
 	"chainmail/topic"
 )
 
@@ -62,6 +63,7 @@ func (s *people) wantWaiting(text string, wantErr error) {
 }
 
 func TestErasureWaitsForRemovedFeed(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, remedy := range map[string]func(*people, *program){
 		"it returns": func(s *people, p *program) {
 			p.without = nil
@@ -189,6 +191,7 @@ func TestWaitingErasuresDoNoWork(t *testing.T) {
 
 // One member is down during the erasure, and one has dropped its copies before.
 func TestErasedValuesLeaveTheFilesOfAllMembers(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const secret, redacted = "zq8v1k3m9x7w2p5n6t4r0yhb", "c4j7f2g9d5s1a8e3u6i0olmw" // compression leaves them as they are
 	dirs := map[int]string{}
 	o := chainmailtest.Options{Durable: true, Config: func(i int, c *chainmail.Config) { dirs[i] = c.DataDir }}

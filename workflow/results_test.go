@@ -11,6 +11,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/internal/test/testenv"
 	"chainmail/workflow"
 )
 
@@ -76,6 +77,7 @@ func ownedBy(c cluster, typ string, member int) string {
 
 // Only member 0 has the field. It stores the result, and is rolled back. Then the field returns.
 func TestRunWaitsForAProgramWithTheFieldsOfAResult(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, x := range map[string]struct {
 		kind  workflow.Kind
 		limit *int

@@ -182,6 +182,7 @@ func TestPlacementShowsSteering(t *testing.T) {
 }
 
 func TestErrorsMatchTheSameSentinels(t *testing.T) {
+	testenv.SkipIfShort(t)
 	eachCoordinator(t, func(t *testing.T, s *served, co chainmail.Coordinator) {
 		matches := func(what string, err, want error) {
 			t.Helper()
@@ -286,6 +287,7 @@ func TestTokenFileIsReadAgain(t *testing.T) {
 }
 
 func TestAutoscalerFollowsTheLoad(t *testing.T) {
+	testenv.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, s *served) {
 		co := s.dial(s.config())
 		scale := func(wantMembers int) {

@@ -122,6 +122,7 @@ func TestListAtClosedMember(t *testing.T) {
 
 // A list fails if keys may be missing. Its error names the members that did not answer.
 func TestListIsNeverTooShort(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{Durable: true})
 	for i := range 20 {

@@ -62,6 +62,7 @@ func addTo(ctx context.Context, n *chainmail.Node, key, method string) error {
 // move the keys of the type, because the new replicas would not have the acknowledged writes. The
 // member is refused, and the others go on.
 func TestReplicaCountOfATypeInUse(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, other := range map[string]actor.Options[sum]{"fewer": {Replicas: 1}, "more": {Replicas: 5}, "pinned": {Pinned: true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
