@@ -3,7 +3,7 @@ package admin
 // PreferredOwner is a key for which a replica was chosen as its owner.
 type PreferredOwner struct {
 	Type   string `json:"type"`
-	Key    string `json:"key"`    // cut after 100 bytes
+	Key    string `json:"key"`    // abbreviated if it is long or not printable; SetOwner accepts that too
 	Member string `json:"member"` // the chosen replica
 	// Owner differs from Member while that is down, cordoned, or no longer a replica of the key.
 	Owner string `json:"owner"`

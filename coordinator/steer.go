@@ -18,10 +18,7 @@ func (c *Coordinator) Uncordon(ctx context.Context, member string) error {
 
 // SetOwner implements chainmail.Coordinator.
 func (c *Coordinator) SetOwner(ctx context.Context, typ, key, member string) error {
-	x := membership.NewPreference(typ, key, member)
-	if listed, ok := c.Placement().PreferenceFor(typ, key); ok && member == "" {
-		x.Token = listed.Token
-	}
+	x := membership.ParsePreference(typ, key, member)
 	return c.Steer(ctx, "set the owner of a key", membership.Steer{Prefer: &x})
 }
 

@@ -5,14 +5,16 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
+	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 )
 
 func cordonCmd(c *cli) *cobra.Command {
-	cmd := newCommand("cordon MEMBER", cobra.ExactArgs(1), "Let a member own a key only if no other replica can; it keeps its copies")
+	cmd := newCommand("cordon MEMBER", nonEmptyArgs(1), "Let a member own a key only if no other replica can; it keeps its copies")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		if err := cl.Cordon(ctx, args[0]); err != nil {
 			return err
@@ -24,7 +26,7 @@ func cordonCmd(c *cli) *cobra.Command {
 }
 
 func uncordonCmd(c *cli) *cobra.Command {
-	cmd := newCommand("uncordon MEMBER", cobra.ExactArgs(1), "Let a cordoned member own its keys again")
+	cmd := newCommand("uncordon MEMBER", nonEmptyArgs(1), "Let a cordoned member own its keys again")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		if err := cl.Uncordon(ctx, args[0]); err != nil {
 			return err
@@ -36,7 +38,7 @@ func uncordonCmd(c *cli) *cobra.Command {
 }
 
 func ownerCmd(c *cli) *cobra.Command {
-	set := newCommand("set TYPE KEY MEMBER", cobra.ExactArgs(3), "Name the replica that should own a key")
+	set := newCommand("set TYPE KEY MEMBER", nonEmptyArgs(3), "Name the replica that should own a key")
 	set.ValidArgsFunction = c.complete(typeArg)
 	set.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		if err := cl.SetOwner(ctx, args[0], args[1], args[2]); err != nil {
@@ -45,14 +47,14 @@ func ownerCmd(c *cli) *cobra.Command {
 		c.say("member %s owns %s whenever it can", args[2], keyCell(args[0], args[1]))
 		return nil
 	})
-	unset := newCommand("unset TYPE KEY", cobra.ExactArgs(2), "Let the cluster choose the owner of a key again")
+	unset := newCommand("unset TYPE KEY", nonEmptyArgs(2), "Let the cluster choose the owner of a key again")
 	unset.ValidArgsFunction = c.complete(typeArg)
 	unset.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		p, err := api.GetCurrentPlacement.Call(ctx, cl, nil)
 		if err != nil {
 			return err
 		}
-		if _, found := p.PreferenceFor(args[0], args[1]); !found {
+		if _, found := p.Steering.Find(membership.ParsePreference(args[0], args[1], "").Token); !found {
 			c.say("nothing has changed, because %s has no preferred owner; see: cluster owner list", keyCell(args[0], args[1]))
 			return nil
 		}
@@ -102,4 +104,15 @@ func balancerCmd(c *cli) *cobra.Command {
 	return newGroup("balancer", "Control whether the leader moves hot keys to other replicas",
 		action("disable", "Keep the leader from moving hot keys, and undo its moves", (*api.Client).DisableBalancer),
 		action("enable", "Let the leader move hot keys again", (*api.Client).EnableBalancer))
+}
+
+// nonEmptyArgs is like cobra.ExactArgs, but refuses an empty argument, which an unset variable of a script
+// causes. To the API, an empty member means that a preference ends.
+func nonEmptyArgs(n int) cobra.PositionalArgs {
+	return cobra.MatchAll(cobra.ExactArgs(n), func(_ *cobra.Command, args []string) error {
+		if slices.Contains(args, "") {
+			return usage("an argument is empty")
+		}
+		return nil
+	})
 }

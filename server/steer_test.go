@@ -25,7 +25,17 @@ func TestSteerByHand(t *testing.T) {
 		s.expect("owner unset kv k", exitOK, "nothing has changed")
 		s.expect("owner set kv "+strings.Repeat("a", 1025)+" m1", exitFailed, "1 to 1024 are allowed")
 		s.expect("owner set kv "+strings.Repeat("a", 1024)+" m1", exitOK)
-		s.expect("owner unset kv "+strings.Repeat("a", 100)+"…", exitOK, "the cluster chooses") // as the list shows it
+		listed := s.placement().Steering.Preferences[0].Key
+		s.expect("owner set kv "+listed+" m2", exitOK)
+		if got := s.words("owner list"); s.Owner("kv", strings.Repeat("a", 1024)) != 2 || strings.Count(got, "kv/"+listed) != 1 {
+			t.Errorf("got %q, want the long key once, with the owner m2", got)
+		}
+		var out strings.Builder
+		emptyMember := []string{"owner", "set", "kv", listed, "", "--http-addr", "inside://localhost"}
+		if code := cliOver(s, &out, &out).run(t.Context(), emptyMember); code != exitUsage {
+			t.Errorf("with an empty member, got the code %d and %q; want a usage error", code, &out)
+		}
+		s.expect("owner unset kv "+listed, exitOK, "the cluster chooses")
 		if got := s.words("owner list"); strings.Contains(got, "kv/") {
 			t.Errorf("got %q, want no key", got)
 		}

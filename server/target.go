@@ -185,7 +185,7 @@ func (t *targetChange) stoppedWaiting(cause error) error {
 	}
 	const next = "run the same command again"
 	if errors.Is(cause, context.DeadlineExceeded) {
-		return fail(exitGaveUp, next, "the ring does not have the named members after %s; %s", t.cli.timeout, state)
+		return fail(exitGaveUp, next, "the ring is not yet as requested after %s; %s", t.cli.timeout, state)
 	}
 	return fail(exitDetached, next, "detached; %s", state)
 }

@@ -26,7 +26,7 @@ const (
 
 // refusals are the codes of the problems that match chainmail.ErrRefused on a member.
 var refusals = []string{"stale", "change-running", "unknown-member", "unknown-change", "invalid", "not-ready",
-	"key-reused", "warning", "cluster-version"}
+	"key-reused", "warning", "cluster-version", "bad-request"}
 
 // link retries requests while members join and leave. Its errors match the same sentinels as those of a member.
 type link struct {
@@ -140,5 +140,5 @@ func (l *link) read(ctx context.Context, request func(context.Context) error) er
 			return errorx.WithCause(err, ctx.Err())
 		}
 	}
-	return rpc.ErrClosed
+	return errorx.Errorf(rpc.ErrClosed, "remote: the Coordinator is closed")
 }

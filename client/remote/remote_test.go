@@ -192,6 +192,8 @@ func TestErrorsMatchTheSameSentinels(t *testing.T) {
 		}
 		submit := func(ctx context.Context, q admin.ChangeRequest) error { _, err := co.Submit(ctx, q); return err }
 		matches("unknown member", co.Cordon(t.Context(), "m9"), chainmail.ErrRefused)
+		matches("empty key", co.SetOwner(t.Context(), "job", "", "m1"), chainmail.ErrRefused)
+		matches("empty type", co.SetOwner(t.Context(), "", "k", "m1"), chainmail.ErrRefused)
 		matches("too few replicas", submit(t.Context(), admin.ChangeRequest{Remove: []string{"m0"}}), chainmail.ErrRefused)
 		_, err := co.Wait(t.Context(), "c-999")
 		matches("unknown change", err, chainmail.ErrRefused)

@@ -22,33 +22,6 @@ type Steer struct {
 // MaxPreferences is how many keys can have an owner that an operator has named. Each client gets the list.
 const MaxPreferences = 256
 
-// maxShownKeyBytes limits Preference.Key.
-const maxShownKeyBytes = 100
-
-// NewPreference returns the preference of a key for a member.
-func NewPreference(typ, key, member string) Preference {
-	shown := key
-	if len(key) > maxShownKeyBytes {
-		shown = key[:maxShownKeyBytes] + "…"
-	}
-	return Preference{Token: ring.KeyToken(ring.HashV1, typ, key), Member: member,
-		Type: typ, Key: strings.ToValidUTF8(shown, "\uFFFD")}
-}
-
-// PreferenceFor returns the preference of a key. The key may also be given as Preference.Key shows it, because
-// an operator may know only that.
-func (p *Placement) PreferenceFor(typ, key string) (_ Preference, found bool) {
-	all := p.Steering.Preferences
-	i, found := p.Steering.Find(NewPreference(typ, key, "").Token)
-	if !found {
-		i = slices.IndexFunc(all, func(x Preference) bool { return x.Type == typ && x.Key == key })
-	}
-	if i < 0 {
-		return Preference{}, false
-	}
-	return all[i], true
-}
-
 // OwnerAt is like Owner for the key with token t, and follows p.Steering.
 func (p *Placement) OwnerAt(t ring.Token, typ string, set []string) string {
 	return p.Owner(typ, p.Steering.Order(set, p.Steering.Preferred(t)))

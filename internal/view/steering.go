@@ -28,7 +28,7 @@ type Preference struct {
 	Member string     `json:"member,omitempty" since:"5"`
 	// Clients do not get the other fields.
 	Type     string `json:"type,omitempty" since:"5"`
-	Key      string `json:"key,omitempty" since:"5"`      // valid UTF-8, and possibly cut
+	Key      string `json:"key,omitempty" since:"5"`      // printable, and possibly abbreviated
 	Why      string `json:"why,omitempty" since:"5"`      // the leader's reason; "" if an operator has named the member
 	Revision uint64 `json:"revision,omitempty" since:"5"` // at which the leader has made it
 }
