@@ -71,6 +71,14 @@ func TestLargestKeysFollowTheCopies(t *testing.T) {
 			}
 		}
 		c.Restart(0, 1, 2)
+		// A rolling restart asks for the status of each member, whose caches are cold then.
+		if _, err := c.Node(0).Admin().Overview(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second)
+		if n := metricSum(c.Node(0), "chainmail_scrubbed_copies_total"); n > 0 {
+			t.Errorf("an overview has made the member read %.0f copies, want none", n)
+		}
 		expect("after a restart", "large", 2)
 		c.Change(1, 0)
 		expect("after a replacement", "large", 2)

@@ -65,7 +65,7 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 	}
 	var wg sync.WaitGroup
 	// These requests may wait for a silent member, so they run concurrently. So do the two below.
-	wg.Go(func() { out.Usage, _ = r.Usage(ctx) }) // after the end of ctx, each member has the error
+	wg.Go(func() { out.Usage.Members = r.Work(ctx, p) })
 	wg.Go(func() { out.Members = r.Members(ctx) })
 	all := r.activities(ctx, p)
 	wg.Wait()

@@ -1,5 +1,6 @@
 // Which member is hot or full, and why.
 
+import { get, useLoad } from "./api.js";
 import { html, KeyLink, Section, Table } from "./components.js";
 import { bytes, number, percent, sum } from "./format.js";
 
@@ -30,6 +31,7 @@ function mainTypes(types, measure) {
 
 /** @param {{overview: object}} props */
 export function Usage({ overview }) {
+  useLoad(get, "usage"); // starts the search for the largest keys, which later overviews then contain
   const members = overview.usage.members.filter(m => !m.error);
   const link = key => html`<${KeyLink} overview=${overview} of=${key} />`;
   const hottestFirst = members.toSorted((a, b) => b.load - a.load);
