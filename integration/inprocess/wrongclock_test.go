@@ -249,11 +249,12 @@ func TestWrongClockAfterAllMembersRestart(t *testing.T) {
 
 // Two founders have no majority. Whichever clock is wrong, its correction expires nothing.
 func TestOneOfTwoFoundersHasWrongClock(t *testing.T) {
-	for _, offset := range []time.Duration{twoDays, -twoDays} {
-		t.Run(fmt.Sprint(offset), func(t *testing.T) {
-			withClocks(t, chainmailtest.Options{Members: 2}, []time.Duration{0, offset}, func(c *clockedCluster) {
+	// Either may be the leader, whose clock dates the first ring.
+	for _, offsets := range [][]time.Duration{{0, twoDays}, {0, -twoDays}, {twoDays, 0}, {-twoDays, 0}} {
+		t.Run(fmt.Sprint(offsets), func(t *testing.T) {
+			withClocks(t, chainmailtest.Options{Members: 2}, offsets, func(c *clockedCluster) {
 				c.write()
-				c.clocks[1].set(0)
+				c.setAll(0)
 				time.Sleep(3 * time.Second)
 				c.wantUnharmed()
 			})

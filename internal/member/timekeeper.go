@@ -110,11 +110,12 @@ func (k *timekeeper) passedTime(p *membership.Placement, v *clockVote) time.Time
 	isFounder := len(k.Starts) == 1 && !self.Refilling && membership.In(p.Base, k.ID)
 	switch n := len(p.History); {
 	case !passed.IsZero():
-	case n > 0: // members of 0.1.0 have saved no time
-		passed = time.UnixMilli(p.History[n-1].StartedAt)
-	case isFounder:
+	case isFounder && p.Cluster() >= upgrade.ClusterTime:
 		// A new cluster has nothing to expire yet. With the latest clock, it stores no time that is early.
+		// Its history is no evidence, because the leader's own clock has dated the first ring.
 		return slices.MaxFunc(v.clocks, byLatest).earliest
+	case n > 0: // members of 0.1.0 have saved no time, and counted no starts
+		passed = time.UnixMilli(p.History[n-1].StartedAt)
 	}
 	// A right clock may be a little behind. It must not lose against one that is days ahead.
 	return passed.Add(-admin.MaxClockOffset - time.Since(k.Clock.began))

@@ -34,7 +34,8 @@ const (
 // with and without workers. Seed 108 has a suspension and a replaced program. They make few calls; a seed
 // with many takes ten times as long. The gate runs the first two, and make soak all.
 // In 12012, the cluster time goes back before a restore. In 12091, a disk hangs while an index is built.
-var fixedSeeds = []uint64{19, ingestingSeed, 1, 70, 104, 108, 12012, 12091}
+// In 18015, the leader's clock jumps back just before the first ring.
+var fixedSeeds = []uint64{19, ingestingSeed, 1, 70, 104, 108, 12012, 12091, 18015}
 
 // ingestingSeed lets durable members join a ring with keys.
 const ingestingSeed = 25
