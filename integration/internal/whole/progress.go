@@ -208,12 +208,20 @@ func (w *world) reasonToFail(m *member, typ, key string) string {
 		return "the caller's member is down, starts or stops"
 	case !w.majority(m.id, loc.Replicas) || !w.majority(m.id, loc.Next):
 		return "the replicas have no connected majority"
+	case !w.clique(nil, m.id, w.fillable(loc.Next, loc.Replicas), len(loc.Next)/2+1):
+		return "the majority of the next replicas needs a receiver that reaches no read quorum"
 	case w.needsSlowLink(m.id, loc.Owner, loc.Replicas) || w.needsSlowLink(m.id, loc.Owner, loc.Next):
 		return "the owner is behind a link that is too slow"
 	case isFirstSingle && isAnyLinkBroken:
 		return "the first key with one replica waits for Raft"
 	}
 	return ""
+}
+
+// fillable returns those of a key's next replicas that have its copy, or can pull it. Nobody relays a pull, so a
+// receiver needs its own links to a majority of the present replicas (seed 18067).
+func (w *world) fillable(next, present []string) []string {
+	return slices.DeleteFunc(slices.Clone(next), func(id string) bool { return !slices.Contains(present, id) && !w.majority(id, present) })
 }
 
 // needsSlowLink reports whether a call reaches the owner, or the owner a majority of the replicas,
