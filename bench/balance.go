@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"math"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -34,20 +32,6 @@ var (
 	})
 )
 
-// zipf returns a function that draws the rank of a key by Zipf's law. rand.Zipf needs an exponent above 1.
-func zipf(keys int, exponent float64) func(*rand.Rand) int {
-	cumulative := make([]float64, keys)
-	total := 0.0
-	for i := range cumulative {
-		total += math.Pow(float64(i+1), -exponent)
-		cumulative[i] = total
-	}
-	return func(r *rand.Rand) int {
-		rank, _ := slices.BinarySearch(cumulative, r.Float64()*total)
-		return rank
-	}
-}
-
 // partBalance measures unequal calls to six members that each run one handler at a time: first with the
 // owners of the ring, and then after the leader has moved hot keys.
 func partBalance(inFlight int, dir string) (values, error) {
@@ -67,7 +51,7 @@ func partBalance(inFlight int, dir string) (values, error) {
 		return nil, err
 	}
 	defer c.Close()
-	draw := zipf(meteredKeys, 0.99)
+	draw := load.Zipf(meteredKeys, 0.99)
 	call := func(_ int, r *rand.Rand) error {
 		_, err := addUsage.Ask(context.Background(), c, strconv.Itoa(draw(r)), actor.None{})
 		return err

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"os"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -74,11 +75,30 @@ func TestParts(t *testing.T) {
 			v, ok := measured[name]
 			_, hasValue := v[s.value]
 			mayBeZero := hasValue && strings.HasSuffix(s.value, "/slow")
+			isSlow := name == "rebalance" || slices.Contains(peers, name) // these take minutes
 			if ok && v[s.value] <= 0 && !mayBeZero {
 				t.Errorf("row %s: part %s has no %q: %v", r.name, name, s.value, v)
-			} else if !slices.Contains(names, name) && name != "" && name != "rebalance" && !slices.Contains(peers, name) { // these take minutes
+			} else if !slices.Contains(names, name) && name != "" && !isSlow && r.turn == nil { // see TestStoreServesEachTurn
 				t.Errorf("row %s: no test of part %q", r.name, name)
 			}
+		}
+	}
+}
+
+func TestStoreServesEachTurn(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	const part = "store 1000 DIR"
+	chosen := slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return r.turn == nil })
+	for i := range chosen {
+		chosen[i].ours.part = part
+	}
+	results, err := measureTurns(t.Context(), chosen, []string{part}, options{dir: t.TempDir(), rounds: 1})
+	if err != nil || len(results) != len(chosen) {
+		t.Fatalf("got %d results and the error %v, want %d", len(results), err, len(chosen))
+	}
+	for _, r := range results {
+		if r.Ours <= 0 && runtime.GOOS == "linux" {
+			t.Errorf("row %s has the value %v, want a positive one", r.Name, r.Ours)
 		}
 	}
 }

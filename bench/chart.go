@@ -15,8 +15,11 @@ var chartFile = filepath.Join("..", "docs", "internals", "benchmarks.svg")
 // chartRows are the rows that compare a rate with that of another program or of a floor, and their labels.
 var chartRows = [][2]string{
 	{"move/replace/rate", "Handoff to a new member, on disk"},
-	{"durable/1", "Durable writes, 1 in flight"},
-	{"durable/256", "Durable writes, 256 in flight"},
+	{"durable/1", "Writes of hot keys, 1 in flight"},
+	{"durable/256", "Writes of hot keys, 256 in flight"},
+	{"million/new", "Writes of new keys, 1 in flight"},
+	{"million/write", "Writes of cold keys, 256 in flight"},
+	{"million/read", "Reads of cold keys, 256 in flight"},
 	{"write/256", "Writes in memory, 256 in flight"},
 	{"messages/send", "Durable messages, 64 in flight"},
 	{"log/nats/many", "Appends to 1,000 logs"},

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	crand "crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -95,11 +94,7 @@ func (l *large) monitorMemory() {
 }
 
 // randomValue returns a value that cannot be compressed.
-func randomValue() []byte {
-	value := make([]byte, largeValueSize)
-	crand.Read(value)
-	return value
-}
+func randomValue() []byte { return load.RandomBytes(largeValueSize) }
 
 func (l *large) put(i int) error {
 	_, err := l.KV().Put(context.Background(), key(i), randomValue())

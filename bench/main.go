@@ -6,6 +6,7 @@
 //	go run . write durable/64   only these rows, and those below them
 //	go run . move               changes of members, restarts and snapshots, in about 6 minutes
 //	go run . outside            callers outside a member: Go, HTTP and the command, in about 3 minutes
+//	go run . million            a million cold keys beside etcd, in about 5 minutes
 //	go run . log                appends and followers, also beside NATS, in about 10 minutes
 //	go run . change             changes of members under calls, in about half an hour
 //	go run . waits              calls during changes and restarts in virtual time, in about 5 minutes

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -45,6 +46,7 @@ func measure(ctx context.Context, rows []row, o options) ([]result, error) {
 	}
 	for _, part := range parts {
 		name, _, _ := strings.Cut(part, " ")
+		name = strings.TrimSuffix(name, peerStoreSuffix)
 		if !slices.Contains(peers, name) {
 			continue
 		}
@@ -52,15 +54,13 @@ func measure(ctx context.Context, rows []row, o options) ([]result, error) {
 			return nil, err
 		}
 	}
+	if rows[0].turn != nil {
+		return quietly(o, func() ([]result, error) { return measureTurns(ctx, rows, parts, o) })
+	}
 	rounds := make([]map[string]values, o.rounds)
 	for i := range rounds {
 		var err error
-		round := func() (map[string]values, error) { return measureParts(ctx, parts, o) }
-		if o.busy {
-			rounds[i], err = round()
-		} else {
-			rounds[i], err = quietly(round)
-		}
+		rounds[i], err = quietly(o, func() (map[string]values, error) { return measureParts(ctx, parts, o) })
 		if err != nil {
 			return nil, err
 		}
@@ -91,6 +91,16 @@ func measureParts(ctx context.Context, parts []string, o options) (map[string]va
 }
 
 func measurePart(ctx context.Context, part string, o options) (v values, err error) {
+	c, stop, err := startPart(ctx, part, o)
+	if err != nil {
+		return nil, err
+	}
+	err = c.Decode(&v)
+	return v, cmp.Or(stop(), err)
+}
+
+// startPart starts the process of a part. stop waits for its end, and removes its directory.
+func startPart(ctx context.Context, part string, o options) (c *child, stop func() error, err error) {
 	part, isOther := strings.CutPrefix(part, otherPrefix)
 	dir, start := o.dir, func(args ...string) (*child, error) { return startChild(args[0], args[1:]...) }
 	if isOther {
@@ -98,23 +108,24 @@ func measurePart(ctx context.Context, part string, o options) (v values, err err
 		start = func(args ...string) (*child, error) { return o.startOther(args...) }
 	}
 	args := strings.Fields(part)
+	temporary := ""
 	if i := slices.Index(args, "DIR"); i >= 0 {
-		args[i], err = os.MkdirTemp(dir, args[0])
+		temporary, err = os.MkdirTemp(dir, args[0])
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		defer os.RemoveAll(args[i])
+		args[i] = temporary
 	}
-	c, err := start(args...)
+	c, err = start(args...)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	defer context.AfterFunc(ctx, func() { c.cmd.Process.Kill() })()
-	err = c.Decode(&v)
-	if e := c.stop(); e != nil {
-		return nil, e
-	}
-	return v, err
+	spare := context.AfterFunc(ctx, func() { c.cmd.Process.Kill() })
+	return c, func() error {
+		defer os.RemoveAll(temporary)
+		defer spare()
+		return c.stop()
+	}, nil
 }
 
 // result returns the medians of the rounds, or the worst round if the row asks for it.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/bench/load"
 	"chainmail/coordinator"
 	"chainmail/internal/member"
 )
@@ -171,7 +172,7 @@ func startClusterWithKeys(dir, typ, owner string, count int) (c *cluster, keys [
 	return c, keys, nil
 }
 
-func key(i int) string { return fmt.Sprintf("key%09d", i) }
+func key(i int) string { return load.Key(i) }
 
 // loaders is how many writes are in flight while keys are filled.
 const loaders = 64

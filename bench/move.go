@@ -64,8 +64,10 @@ func (a *agents) get(member, key string) error {
 	return err
 }
 
-func (a *agents) put(member, key string) error {
-	body := fmt.Appendf(nil, `{"value_base64":"%s"}`, base64.StdEncoding.EncodeToString(randomValue()))
+func (a *agents) put(member, key string) error { return a.putValue(member, key, randomValue()) }
+
+func (a *agents) putValue(member, key string, value []byte) error {
+	body := fmt.Appendf(nil, `{"value_base64":"%s"}`, base64.StdEncoding.EncodeToString(value))
 	_, err := readResponse(httpCaller.Post(a.keyURL(member, key)+"/put", "application/json", bytes.NewReader(body)))
 	return err
 }

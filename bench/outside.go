@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	crand "crypto/rand"
 	"encoding/base64"
 	"fmt"
 	"math/rand/v2"
@@ -92,10 +91,6 @@ var operations = []*operation{
 	{name: "restore/large", what: "each restored key of 64 KiB", items: 120, bytes: 64 << 10, inFlight: 1, call: restoreNew},
 }
 
-// manyPuts has the load of the rows beside etcd.
-var manyPuts = &operation{name: "put/many", items: 1, bytes: valueSize, inFlight: 256, prepare: putAll, call: putOne,
-	isAPIOnly: true}
-
 // keys returns how many keys the operation chooses from. They take at most 16 MiB, unless one call needs more.
 func (o *operation) keys() int { return max(min(outsideKeys, 16<<20/o.bytes), o.items) }
 
@@ -180,20 +175,16 @@ func restoreNew(o *operation, c outsideCaller) error {
 }
 
 func randomText(size int) string {
-	data := make([]byte, size)
-	crand.Read(data)
-	return base64.RawURLEncoding.EncodeToString(data)[:size]
+	return base64.RawURLEncoding.EncodeToString(load.RandomBytes(size))[:size]
 }
 
-// partOutside measures an operation through each kind of caller, in one cluster. Each has a turn of the
-// given seconds, or a short one for 0.
-func partOutside(name, dir string, seconds int) (values, error) {
-	all := append(slices.Clone(operations), manyPuts)
-	i := slices.IndexFunc(all, func(o *operation) bool { return o.name == name })
+// partOutside measures an operation through each kind of caller, in one cluster.
+func partOutside(name, dir string) (values, error) {
+	i := slices.IndexFunc(operations, func(o *operation) bool { return o.name == name })
 	if i < 0 {
 		return nil, fmt.Errorf("no operation is called %q; use one such as put/small", name)
 	}
-	o := all[i]
+	o := operations[i]
 	o.text = randomText(o.bytes)
 	a, err := newAgents(dir, "")
 	if err != nil {
@@ -221,7 +212,7 @@ func partOutside(name, dir string, seconds int) (values, error) {
 	}
 	v := values{}
 	// The first turns warm the members up, and the second ones replace their values.
-	for _, turn := range []time.Duration{warmUp / 4, cmp.Or(time.Duration(seconds)*time.Second, window/3)} {
+	for _, turn := range []time.Duration{warmUp / 4, window / 3} {
 		for _, c := range callers {
 			if err := o.measureTurn(a, c, turn, v); err != nil {
 				return nil, fmt.Errorf("%s: %w", c, err)
@@ -231,7 +222,7 @@ func partOutside(name, dir string, seconds int) (values, error) {
 	return v, nil
 }
 
-// measureTurn sets in v the members' processor time for each item, and the items per second.
+// measureTurn sets in v the members' processor time for each item.
 func (o *operation) measureTurn(a *agents, c outsideCaller, turn time.Duration, v values) error {
 	inFlight := o.inFlight
 	if _, isCommand := c.(commandCaller); isCommand {
@@ -241,9 +232,7 @@ func (o *operation) measureTurn(a *agents, c outsideCaller, turn time.Duration, 
 	if err := cmp.Or(err, a.startPhase(c.String())); err != nil {
 		return err
 	}
-	began := time.Now()
 	r, err := load.Closed(inFlight, 0, turn, func(int, *rand.Rand) error { return o.call(o, c) })
-	took := time.Since(began)
 	if err != nil {
 		return err
 	}
@@ -255,7 +244,6 @@ func (o *operation) measureTurn(a *agents, c outsideCaller, turn time.Duration, 
 	}
 	items := float64(r.Calls * o.items)
 	v[c.String()] = us(used) / items
-	v[c.String()+"/rate"] = items / took.Seconds()
 	return cmp.Or(err, a.endPhase())
 }
 
@@ -276,10 +264,4 @@ func outsideRows() (rows []row) {
 		}
 	}
 	return rows
-}
-
-// outsideEtcdRow compares the durable puts of a caller with those of etcd's client.
-func outsideEtcdRow(caller, what string) row {
-	return row{name: "durable-outside/" + caller, what: what, unit: "writes/s", beside: "etcd",
-		ours: source{"outside " + manyPuts.name + " DIR 3", caller + "/rate"}, theirs: source{"etcd 256 DIR", "rate"}, target: 1}
 }

@@ -21,6 +21,7 @@ var page = filepath.Join("..", "docs", "internals", "benchmarks.md")
 var published = []string{
 	"write/1/own", "write/256",
 	"durable/1", "durable/256", "durable-outside/go", "durable-outside/http",
+	"million/idle", "million/read", "million/processor", "million/new", "million/zipf", "million/write",
 	"messages/send", "messages/idempotent",
 	"workflow/1", "workflow/1/dbos", "workflow/256", "workflow/256/dbos",
 	"expiry/p99", "overload/put",

@@ -59,7 +59,7 @@ var parts = map[string]func(a arguments) (values, error){
 	"retention":  func(a arguments) (values, error) { return partRetention(a.number(0), a.text(1)) },
 	"readers":    func(a arguments) (values, error) { return partSlowReaders(a.number(0), a.text(1)) },
 	"cold":       func(a arguments) (values, error) { return partColdReads(a.number(0), a.text(1)) },
-	"outside":    func(a arguments) (values, error) { return partOutside(a.text(0), a.text(1), a.number(2)) },
+	"outside":    func(a arguments) (values, error) { return partOutside(a.text(0), a.text(1)) },
 	"append":     func(a arguments) (values, error) { return partAppend(a.number(0), a.text(1)) },
 	"long-log":   func(a arguments) (values, error) { return partLongLog(a.number(0), a.text(1)) },
 	"stream":     func(a arguments) (values, error) { return partStream(a.number(0), a.text(1), a.text(2)) },
@@ -82,6 +82,8 @@ var helpers = map[string]func(a arguments) error{
 	"command":       func(a arguments) error { return partCommand(a.text(0), a[1:]) },
 	"caller":        func(a arguments) error { return partCaller(a.number(0), a.text(1)) },
 	"turns":         func(a arguments) error { return partTurns(a.text(0), a.text(1)) },
+	"store":         func(a arguments) error { return partStore(a.number(0), a.text(1), a.text(2)) },
+	"etcd-store":    func(a arguments) error { return partPeerStore("etcd", a.number(0), a.text(1)) },
 	"floor-replica": func(arguments) error { return partFloorReplica() },
 	"raft-follower": func(a arguments) error { return partRaftFollower(a.text(0)) },
 }

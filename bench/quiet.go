@@ -50,8 +50,11 @@ func waitQuiet(limit time.Duration) error {
 }
 
 // quietly runs f while no other process uses the processors. If others have used them meanwhile, f
-// runs again.
-func quietly[T any](f func() (T, error)) (out T, err error) {
+// runs again. With --busy, it just runs f.
+func quietly[T any](o options, f func() (T, error)) (out T, err error) {
+	if o.busy {
+		return f()
+	}
 	for range attempts {
 		if err := waitQuiet(quietTimeout); err != nil {
 			return out, err

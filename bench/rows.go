@@ -3,20 +3,23 @@ package main
 import (
 	"fmt"
 	"slices"
+
+	"chainmail/bench/load"
 )
 
 // row compares one number of ours with another one.
 type row struct {
 	name, what, unit string
-	ours, theirs     source  // theirs is empty if ours is compared with a wanted value
-	beside           string  // what theirs is
-	wanted           float64 // the wanted value
-	target           float64 // the wanted ratio; 0: none
-	less             bool    // a smaller number is better
-	slow             string  // how long a slow row takes; by default it is measured in one round
-	slowRounds       int     // the rounds of a slow row that needs more than one
-	worst            bool    // the row shows its worst round, because a median would hide a failure
-	main             bool    // the row is measured without --full
+	ours, theirs     source     // theirs is empty if ours is compared with a wanted value
+	beside           string     // what theirs is
+	wanted           float64    // the wanted value
+	target           float64    // the wanted ratio; 0: none
+	less             bool       // a smaller number is better
+	slow             string     // how long a slow row takes; by default it is measured in one round
+	slowRounds       int        // the rounds of a slow row that needs more than one
+	worst            bool       // the row shows its worst round, because a median would hide a failure
+	turn             *load.Turn // if it is set, the parts serve turns of this load, and each turn is a round
+	main             bool       // the row is measured without --full
 }
 
 // source is a value of a measurement. The measurement is a part of this program with its arguments.
@@ -49,8 +52,11 @@ var rows = slices.Concat([]row{
 		ours: source{"durable 256 DIR", "rate"}, beside: "etcd", theirs: source{"etcd 256 DIR", "rate"}, target: 2.3},
 	countRow("durable/256/frames", "frames of all members for each of these writes", "frames", source{"durable 256 DIR", "frames"}, 0.35),
 	countRow("durable/256/syncs", "their synced writes for each", "syncs", source{"durable 256 DIR", "syncs"}, 0.06),
-	outsideEtcdRow("go", "durable writes from a Go client in its own process, 256 in flight"),
-	outsideEtcdRow("http", "the same over HTTP"),
+	storeRow("durable-outside/go", "durable writes from a Go client in its own process, 256 in flight", manyKeys,
+		load.Turn{Writes: 1, ValueBytes: valueSize, InFlight: 256}),
+	storeRow("durable-outside/http", "the same over HTTP", manyKeys,
+		load.Turn{IsHTTP: true, Writes: 1, ValueBytes: valueSize, InFlight: 256}),
+}, millionRows(), []row{
 	{name: "messages/send", what: "durable messages between random keys, three members on one disk, 64 chains", unit: "messages/s",
 		ours: source{"messages 64 DIR", "rate"}, beside: "one node of Restate", theirs: source{"restate 64 DIR sends", "rate"}, target: 3},
 	{name: "messages/idempotent", what: "durable writes with an idempotency key, 256 in flight", unit: "writes/s",

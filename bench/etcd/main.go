@@ -36,12 +36,17 @@ type settings struct {
 }
 
 func main() {
-	if len(os.Args) > 1 {
+	var err error
+	switch {
+	case len(os.Args) == 1:
+		err = run()
+	case len(os.Args) == 5 && os.Args[1] == "turns":
+		err = serveTurns(os.Args[2], os.Args[3], os.Args[4])
+	default:
 		go exitWithParent()
 		etcdmain.Main(os.Args)
-		return
 	}
-	if err := run(); err != nil {
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "etcd:", err)
 		os.Exit(1)
 	}
@@ -59,45 +64,67 @@ func run() error {
 		return err
 	}
 	go exitWithParent()
-	endpoints, stop, err := startServers(s.Dir)
+	c, err := startCluster(s.Dir, min(s.InFlight, maxConn))
 	if err != nil {
 		return err
 	}
-	defer stop()
-	leader, err := leaderOf(endpoints)
-	if err != nil {
-		return err
-	}
-	clients := make([]*clientv3.Client, min(s.InFlight, maxConn))
-	for i := range clients {
-		cfg := clientv3.Config{Endpoints: []string{leader}, DialTimeout: waitTimeout, Logger: zap.NewNop()}
-		clients[i], err = clientv3.New(cfg)
-		if err != nil {
-			return err
-		}
-		defer clients[i].Close()
-	}
-	value := string(make([]byte, s.ValueSize))
-	res, err := load.Closed(s.InFlight, s.WarmUp, s.Window, func(worker int, r *rand.Rand) error {
-		_, err := clients[worker%len(clients)].Put(context.Background(), fmt.Sprintf("key%09d", r.IntN(s.Keys)), value)
-		return err
+	value := make([]byte, s.ValueSize)
+	res, err := load.Closed(s.InFlight, s.WarmUp, s.Window, func(_ int, r *rand.Rand) error {
+		return c.Put(load.Key(r.IntN(s.Keys)), value)
 	})
-	if err != nil {
-		return err
-	}
 	// The bench ends this process when it has the result. Servers that ran longer would count as
 	// other processes that have disturbed the round.
-	stop()
+	c.stop()
+	if err != nil {
+		return err
+	}
 	return json.NewEncoder(os.Stdout).Encode(res)
+}
+
+// cluster is three servers, and clients of their leader. The servers end with this process.
+type cluster struct {
+	servers []*exec.Cmd
+	leader  string // its URL for clients
+	clients []*clientv3.Client
+}
+
+func startCluster(dir string, connections int) (*cluster, error) {
+	c := new(cluster)
+	endpoints, err := c.startServers(dir)
+	if err != nil {
+		return nil, err
+	}
+	c.leader, err = leaderOf(endpoints)
+	if err != nil {
+		return nil, err
+	}
+	for range connections {
+		client, err := clientv3.New(clientv3.Config{Endpoints: []string{c.leader}, DialTimeout: waitTimeout, Logger: zap.NewNop()})
+		if err != nil {
+			return nil, err
+		}
+		c.clients = append(c.clients, client)
+	}
+	return c, nil
+}
+
+func (c *cluster) stop() {
+	for _, client := range c.clients {
+		client.Close()
+	}
+	for _, server := range c.servers {
+		server.Process.Kill()
+		server.Wait()
+	}
 }
 
 // startServers starts three servers as processes of this program. It returns the addresses for
 // clients.
-func startServers(dir string) (endpoints []string, stop func(), err error) {
+func (c *cluster) startServers(dir string) (endpoints []string, err error) {
 	const servers = 3
 	ports, err := freePorts(2 * servers)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	var peers, all []string
 	for i := range servers {
@@ -105,27 +132,21 @@ func startServers(dir string) (endpoints []string, stop func(), err error) {
 		peers = append(peers, "http://127.0.0.1:"+strconv.Itoa(ports[servers+i]))
 		all = append(all, fmt.Sprintf("e%d=%s", i, peers[i]))
 	}
-	var ends []func()
-	stop = func() {
-		for _, end := range ends {
-			end()
-		}
-	}
 	for i := range servers {
-		c := exec.Command("/proc/self/exe", "--name", fmt.Sprint("e", i), "--data-dir", filepath.Join(dir, fmt.Sprint("e", i)),
+		server := exec.Command("/proc/self/exe", "--name", fmt.Sprint("e", i), "--data-dir", filepath.Join(dir, fmt.Sprint("e", i)),
 			"--listen-client-urls", endpoints[i], "--advertise-client-urls", endpoints[i],
 			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
 			"--initial-cluster", strings.Join(all, ","), "--log-level", "error")
-		c.Stderr = os.Stderr
-		if _, err := c.StdinPipe(); err != nil {
-			return nil, nil, err
+		server.Stderr = os.Stderr
+		if _, err := server.StdinPipe(); err != nil {
+			return nil, err
 		}
-		if err := c.Start(); err != nil {
-			return nil, nil, err
+		if err := server.Start(); err != nil {
+			return nil, err
 		}
-		ends = append(ends, func() { c.Process.Kill(); c.Wait() })
+		c.servers = append(c.servers, server)
 	}
-	return endpoints, stop, nil
+	return endpoints, nil
 }
 
 func freePorts(count int) (ports []int, err error) {
