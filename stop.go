@@ -28,6 +28,9 @@ func (n *parts) close(orderly bool) error {
 			n.self.Yield() // on the leader, this waits for a write to Raft's log, which may hang
 			n.self.AnnounceAttempts()
 		}
+		if orderly && n.engine != nil {
+			n.storePromises()
+		}
 		n.stop()
 		done <- n.closeParts(orderly)
 	}()
@@ -45,6 +48,15 @@ func (n *parts) close(orderly bool) error {
 		n.closeErr = fmt.Errorf("close member %s: a write hangs and is left behind; end the process", n.id)
 	}
 	return n.closeErr
+}
+
+// storePromises spares the other members the work that follows a crash. A failure loses nothing else.
+func (n *parts) storePromises() {
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout/2)
+	defer cancel()
+	if err := n.engine.StorePromises(ctx); err != nil {
+		n.log.Debug("cannot store the held promises", "error", err)
+	}
 }
 
 func (n *parts) closeParts(orderly bool) error {

@@ -16,6 +16,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
 	"chainmail/internal/budget"
+	"chainmail/internal/syncx"
 	"chainmail/internal/watchdog"
 )
 
@@ -258,6 +259,20 @@ func (e *Engine) Close() error {
 		defer w.lock.Unlock()
 	}
 	return nil
+}
+
+// StorePromises prepares an orderly Close: the cores store the promises that they hold in memory, and hold
+// no further ones. Without it, the next start counts as one after a crash, which is safe but ends the
+// activations of this member's keys on all members. It fails as Do does.
+func (e *Engine) StorePromises(ctx context.Context) error {
+	e.give(&core.Stop{})
+	for {
+		hasCeiling := false
+		if err := e.Each(ctx, func(c *core.Core) { hasCeiling = hasCeiling || c.HasCeiling() }); err != nil || !hasCeiling {
+			return err
+		}
+		syncx.Sleep(ctx, time.Millisecond)
+	}
 }
 
 // SetPlacement passes a committed placement to the cores. Older placements are ignored.

@@ -48,6 +48,9 @@ func agentCmd(c *cli) *cobra.Command {
 		if *lifeline {
 			o.Lifeline = c.stdin.Reader
 		}
+		if c.ownsProcess {
+			raiseTimerSlack()
+		}
 		if err := agent.Run(cmd.Context(), o); err != nil {
 			return fail(exitFailed, agentHint(err), "%w", err)
 		}

@@ -32,6 +32,7 @@ type cli struct {
 	stdin          input
 	stdout, stderr io.Writer // stdout for data, stderr for messages
 	isTerminal     bool      // of stdout
+	ownsProcess    bool      // it may change settings of the whole process, unlike in a test
 	network        network
 
 	addrs                    []string

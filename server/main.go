@@ -135,7 +135,9 @@ func (own Command) cobra(program string) *cobra.Command {
 // in p. Unlike Main, it returns the exit code instead of exiting.
 func Run(p Program) int {
 	name := strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe")
-	return newCLI(name, p, os.Stdin, os.Stdout, os.Stderr).run(context.Background(), os.Args[1:])
+	c := newCLI(name, p, os.Stdin, os.Stdout, os.Stderr)
+	c.ownsProcess = true
+	return c.run(context.Background(), os.Args[1:])
 }
 
 // run executes the command line args and returns the exit code. It does not exit the process.

@@ -55,6 +55,7 @@ type operation struct {
 	giveUp  protocol.Time  // when to stop waiting for slow members; see proposer.noteAnswer
 
 	wasRefused bool      // a replica has refused a Prepare since owner.acquire
+	needsAll   bool      // a majority is not enough for the Probe; see probeQuorum
 	polls      uint8     // how often the request was repeated without a pause; see proposer.retryUnfilled
 	inquiries  []inquiry // at most one for each replica
 }

@@ -17,10 +17,11 @@ type slot struct {
 	// The copy. These fields are valid only if loaded is true.
 	loaded   bool
 	promised protocol.Epoch // never below stamp.Epoch
+	held     *heldPromise   // not nil: promised is only in memory, which pins the slot
 	stamp    protocol.Stamp
 	pages    protocol.Pages
 	summary  protocol.Summary
-	hash     protocol.Sum // its part of the range digest, as of promised and stamp; zero: not computed
+	hash     protocol.Sum // its part of the range digest, as of meta; zero: not computed
 	terms    []string     // see Terms
 	seq      uint64       // Put.Seq of its last change since it was loaded
 
@@ -39,7 +40,11 @@ type slot struct {
 
 func (s *slot) hasCopy() bool { return s.summary.Exists }
 
+// meta returns the promise and the stamp of the copy, without a held promise.
 func (s *slot) meta() protocol.CopyMeta {
+	if s.held != nil {
+		return protocol.CopyMeta{Promised: s.held.stored, Stamp: s.stamp}
+	}
 	return protocol.CopyMeta{Promised: s.promised, Stamp: s.stamp}
 }
 
@@ -133,7 +138,7 @@ func (c *cache) isPinned(s *slot) bool {
 	awaitsRetry := s.one != nil && c.env.now < s.one.until
 	// If a dirty slot were evicted, the next read would find an older promise or state in the
 	// store.
-	return c.isDirty(s) || hasWork || awaitsRetry
+	return c.isDirty(s) || s.held != nil || hasWork || awaitsRetry
 }
 
 // evict removes a slot unless it is pinned. It reports whether it did.

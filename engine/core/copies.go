@@ -12,6 +12,7 @@ var (
 	cleanMark  = protocol.Key{Type: protocol.MarkType, Name: "clean"}  // Promised.Version holds receiver.cleanStep
 	floorMark  = protocol.Key{Type: protocol.MarkType, Name: "floor"}  // Promised holds copies.floor
 
+	fillFloorMark = protocol.Key{Type: protocol.MarkType, Name: "fillfloor"} // Promised holds copies.fillFloor
 	collectedMark = protocol.Key{Type: protocol.MarkType, Name: "forgotten"} // Promised holds copies.collected; also sent in pulls
 )
 
@@ -24,8 +25,10 @@ type copies struct {
 	sums    sums
 	spool   spool
 	largest largest
+	held    heldPromises
 
 	floor     protocol.Epoch // lower bound of every key's promise
+	fillFloor protocol.Epoch // the floor when copies were last pulled; see mayLackPromise
 	collected protocol.Epoch // implicit promise of every key without a copy here; see tombstones.go
 
 	origin    protocol.Time            // the Time at which Uptime was 0
@@ -44,6 +47,9 @@ func newCopies(e *env, storage protocol.Storage, saved protocol.Uptime) *copies 
 	c := &copies{env: e, storage: storage, cache: cache{env: e, slots: map[protocol.Key]*slot{}}, origin: e.now - protocol.Time(saved)}
 	c.spool.env = e
 	c.assumeFloor(c.readMark(floorMark))
+	// The last process may have held promises. The floor needs its own record, because the ceiling is reused.
+	c.raiseFloor(c.readMark(ceilingMark))
+	c.fillFloor = c.readMark(fillFloorMark)
 	c.assumeCollected(c.readMark(collectedMark))
 	return c
 }
@@ -53,8 +59,9 @@ func (c *copies) readMark(k protocol.Key) protocol.Epoch {
 }
 
 func (c *copies) writeMark(k protocol.Key, e protocol.Epoch) {
+	c.seq++
 	c.env.put(protocol.Put{
-		Key: c.env.ownMark(k), Shard: c.env.shard,
+		Key: c.env.ownMark(k), Shard: c.env.shard, Seq: c.seq,
 		Meta: protocol.CopyMeta{Promised: e}, Full: true, After: protocol.Summary{Exists: true},
 	})
 }
@@ -206,6 +213,10 @@ func (c *copies) save(s *slot, changed []protocol.Page, removed []string) {
 // setMeta changes the promise and the stamp of a slot's copy. The caller must save it.
 func (c *copies) setMeta(s *slot, promised protocol.Epoch, stamp protocol.Stamp) {
 	before := s.meta()
+	if s.held != nil {
+		s.held.slot = nil
+		s.held = nil
+	}
 	s.promised = promised
 	s.stamp = stamp
 	if c.sums.covers(s.position()) { // otherwise the scan that builds them will find the change
@@ -285,23 +296,37 @@ func pageNames(pages []protocol.Page) (names []string) {
 }
 
 // effective returns the promise that this member must honor for a slot's key: the key's own, or
-// the floor that applies to all keys if that is higher. For a key without a copy it is at least
-// c.collected, because the key's promise may have been garbage-collected.
+// the floor that applies to all keys if that is higher. For a key without a promise of its own it is at
+// least c.collected, because that may have been garbage-collected.
 func (c *copies) effective(s *slot) protocol.Epoch {
-	if !s.hasCopy() && c.floor.Less(c.collected) {
+	if s.promised.IsZero() && c.floor.Less(c.collected) {
 		return c.collected
 	}
 	return higher(s.promised, c.floor)
 }
 
 // refusal returns the code with which to refuse e, an epoch below the key's effective promise.
-// CodeRefused means that a higher epoch was definitely promised. CodeCollected means that one may
-// have been: the key has no copy here, and e is only below c.collected.
-func (c *copies) refusal(s *slot, e protocol.Epoch) protocol.Code {
-	if s.hasCopy() || e.Less(c.floor) {
+// CodeRefused means that a higher epoch was definitely promised. CodeBelowFloor means that one may
+// have been: e is only below c.floor or c.collected.
+func (s *slot) refusal(e protocol.Epoch) protocol.Code {
+	if e.Less(s.promised) {
 		return protocol.CodeRefused
 	}
-	return protocol.CodeCollected
+	return protocol.CodeBelowFloor
+}
+
+// noteFill must precede the merge of pulled copies, and follow each floor that a source sends.
+func (c *copies) noteFill() {
+	if c.fillFloor.Less(c.floor) {
+		c.fillFloor = c.floor
+		c.writeMark(fillFloorMark, c.floor)
+	}
+}
+
+// mayLackPromise reports whether a slot's state may have been pulled without the higher promise that
+// marks it as uncommitted. That promise is lost if its replica has crashed while it was held.
+func (c *copies) mayLackPromise(s *slot) bool {
+	return !s.stamp.IsZero() && s.stamp.Epoch.Less(c.fillFloor)
 }
 
 // raiseFloor makes every key's promise here at least e.
@@ -309,13 +334,16 @@ func (c *copies) raiseFloor(e protocol.Epoch) {
 	if !c.floor.Less(e) {
 		return
 	}
-	c.floor = e
+	c.assumeFloor(e)
 	c.writeMark(floorMark, e)
 }
 
 // assumeFloor makes every key's promise here at least e. Unlike raiseFloor it writes no record,
 // because e is already durable.
-func (c *copies) assumeFloor(e protocol.Epoch) { c.floor = higher(c.floor, e) }
+func (c *copies) assumeFloor(e protocol.Epoch) {
+	c.floor = higher(c.floor, e)
+	c.env.observe(c.floor) // or the next epoch would be refused
+}
 
 // assumeCollected makes the promise of all keys without a copy here at least e. Unlike
 // raiseCollected it writes no record, because e is already durable.

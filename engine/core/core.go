@@ -149,6 +149,9 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 		c.receiver.throttled = in.On
 	case *SetLimits:
 		c.env.cfg.Limits = in.Limits.WithDefaults()
+	case *Stop:
+		c.copies.held.isStopped = true
+		c.copies.removeCeiling()
 	}
 	c.receiveOwn()
 	// Every Step does a bounded part of the deferred work, so that it need not wait for a tick.
@@ -175,6 +178,7 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 
 func (c *Core) tick(in *Tick) {
 	c.env.wallOffset = protocol.Time(in.Wall) - c.env.now
+	c.copies.expireHeldPromises()
 	c.owner.tick()
 	c.router.reviewSome()
 	if !in.Busy {
@@ -246,6 +250,8 @@ func (c *Core) adopt(p *protocol.Placement) {
 	if !c.cluster.enter(p) {
 		return
 	}
+	// Receivers may pull from now on, and must get all earlier promises.
+	c.copies.storeAllHeldPromises()
 	if !c.copies.sums.fits(c.cluster.placement) {
 		if last := c.copies.sums.placement; last != nil && last.SumKey != p.SumKey {
 			c.copies.cache.discardHashes() // this happens only when the cluster is formed

@@ -76,6 +76,7 @@ func (r *receiver) mergeCopies(f *session, from string, entries []protocol.SentC
 		return false
 	}
 	r.copies.prefetch(entries)
+	r.copies.noteFill()
 	for i := range entries {
 		r.mergeCopy(f, from, &entries[i])
 	}
@@ -100,6 +101,7 @@ func (r *receiver) mergeCopy(f *session, from string, e *protocol.SentCopy) {
 	// member must refuse the epochs that its source refuses.
 	if e.Key == (protocol.Key{}) {
 		r.copies.raiseFloor(e.Meta.Promised)
+		r.copies.noteFill()
 		return
 	}
 	if e.Key == collectedMark {

@@ -57,6 +57,17 @@ func (s *sums) isKnownEmptyAt(t ring.Token, w replicaCounts) bool {
 	return s.isBuilt
 }
 
+// ofBucket returns the sum of the bucket that has a slot's key, if it is known.
+func (s *sums) ofBucket(key *slot) (_ protocol.Sum, isKnown bool) {
+	if !s.isBuilt {
+		return protocol.Sum{}, false
+	}
+	for _, b := range s.table(s.placement.countsOf(key.id.Type)).overlapping(protocol.TokenRange{First: key.token, Last: key.token}) {
+		return b.sum, true
+	}
+	return protocol.Sum{}, true
+}
+
 // update replaces the hash of a copy in its bucket. The zero CopyMeta stands for no copy.
 func (s *sums) update(t ring.Token, k protocol.Key, before, after protocol.CopyMeta) {
 	s.replace(t, k, before, after, protocol.Sum{})

@@ -89,6 +89,10 @@ type Throttle struct{ On bool }
 // the new limits are not evicted.
 type SetLimits struct{ Limits protocol.Limits }
 
+// Stop tells the Core that its process will end soon. It stores its held promises, and holds no further
+// ones. Otherwise it goes on as before. Once Core.HasCeiling is false, a restart raises no floor.
+type Stop struct{}
+
 func (*PlacementChanged) IsInput() {}
 func (*Group) IsInput()            {}
 func (*Recv) IsInput()             {}
@@ -104,6 +108,7 @@ func (*ReachChanged) IsInput()     {}
 func (*SaveMemory) IsInput()       {}
 func (*Throttle) IsInput()         {}
 func (*SetLimits) IsInput()        {}
+func (*Stop) IsInput()             {}
 
 // Effect is an action that the caller must carry out. The order of effects is part of the contract.
 // The content of a Persist must be durable before any later Send or Report is carried out, except
@@ -117,6 +122,7 @@ type Effect interface{ IsEffect() }
 //     member crashes, its activations end with it.
 //   - Release and Released. They concern activations, which are in memory only.
 //   - The answer to a Probe of a key without unwritten changes, and CodeAgreed.
+//   - A held promise for such a key, below a ceiling that is durable.
 //   - Load, Spool and Ingest. They are emitted only for keys without unwritten changes.
 //   - Resume.
 func Early(e Effect) bool {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/upgrade"
 )
 
 // A query of a key without an activation writes nothing if the replicas agree. Its activation is
@@ -18,6 +19,8 @@ func (a *activation) isReadOnly() bool { return a.state == probing || a.state ==
 
 // open begins the work of an activation whose copy is loaded, for the messages in its mailbox.
 func (o *owner) open(a *activation) {
+	// Once all replicas have denied a later write, only a new epoch can make one. A majority shows that.
+	a.needsAll = a.state != reading && !o.knowsAllWrites(a.slot.stamp)
 	if !o.mayProbe(a) {
 		o.acquire(a)
 		return
@@ -46,18 +49,15 @@ func (o *owner) mayProbe(a *activation) bool {
 	if a.state == reading && a.stamp != s.stamp {
 		return false // another owner has written
 	}
-	if a.state == reading && !o.knowsAllWrites(a.stamp) {
-		return false // each Probe of this stamp needs all replicas; with an epoch, a majority is enough
-	}
-	return o.isProbeFeasible(s, s.stamp)
+	return o.isProbeFeasible(a, s.stamp)
 }
 
 // isProbeFeasible reports whether all members that a Probe of a stamp needs are up and reachable.
-func (o *owner) isProbeFeasible(s *slot, stamp protocol.Stamp) bool {
-	p := o.cluster.place(s)
+func (o *owner) isProbeFeasible(a *activation, stamp protocol.Stamp) bool {
+	p := o.cluster.place(a.slot)
 	writer := o.cluster.formerWriter(p, stamp)
 	isWriterReady := writer == "" || o.cluster.isReady(writer)
-	return isWriterReady && o.cluster.quorum(p, o.probeQuorum(stamp), o.cluster.isReady)
+	return isWriterReady && o.cluster.quorum(p, a.probeQuorum, o.cluster.isReady)
 }
 
 // formerWriter returns the member that wrote a stamp, if it is no replica at p and may have a later write
@@ -84,14 +84,31 @@ func (o *owner) knowsAllWrites(stamp protocol.Stamp) bool {
 	return stamp.IsZero() || stamp.Epoch.Member == o.env.cfg.Self && isOwnBoot && o.lastUnstored.Less(stamp.Epoch)
 }
 
-// probeQuorum returns how many replicas of a set must have a stamp. A majority is enough for
+// probeQuorum returns how many replicas of a set must answer a Probe. A majority is enough for
 // linearizability. But a caller may read in order to learn the outcome of a write. If only a
 // minority had that write, the read would miss it, and a repair would make it appear later.
-func (o *owner) probeQuorum(stamp protocol.Stamp) func(replicas int) int {
-	if o.knowsAllWrites(stamp) {
-		return W
+func (o *operation) probeQuorum(replicas int) int {
+	if o.needsAll {
+		return replicas
 	}
-	return func(replicas int) int { return replicas }
+	return W(replicas)
+}
+
+// awaitProbed is like await, but the result may lack the pages, and must not be modified. If the key's
+// bucket has the same sum as at the owner, the copy has the owner's stamp and promise. So only the owner
+// reads its disk.
+func (c *copies) awaitProbed(m *protocol.Message, b *protocol.Probe) *slot {
+	// The sums show neither a held promise, nor an activation, nor that a change is unwritten. Each pins its slot.
+	if c.cached(b.Key) != nil {
+		return c.await(m, b.Key)
+	}
+	s := &slot{id: b.Key, token: b.Key.Token(), promised: b.Stamp.Epoch, stamp: b.Stamp}
+	sum, isKnown := c.sums.ofBucket(s)
+	// An owner without a sum sends zero, which is also that of an empty bucket.
+	if !isKnown || sum != b.BucketSum || sum.IsZero() && !b.Stamp.IsZero() {
+		return c.await(m, b.Key)
+	}
+	return s
 }
 
 // probe tells an owner whether this member's copy has a stamp. It stores nothing.
@@ -99,10 +116,13 @@ func (r *replica) probe(m *protocol.Message, s *slot, b *protocol.Probe) {
 	code := r.admit(m, s)
 	// A higher promise means that a newer owner may have chosen another state. The stamp is then
 	// not committed even if a majority has it, because fills also copy uncommitted writes.
-	isSame := s.stamp == b.Stamp && s.promised == b.Stamp.Epoch
+	isSame := s.stamp == b.Stamp && s.promised == b.Stamp.Epoch && !r.copies.mayLackPromise(s)
 	isAnswerable := code == protocol.CodeOK || code == protocol.CodeReceiving
 	if code == protocol.CodeOK && !isSame || isAnswerable && r.mayHaveLaterWrite(s, b.Stamp) {
 		code = protocol.CodeRefused
+	}
+	if code == protocol.CodeOK && b.Stamp.Epoch.Less(r.copies.floor) && m.Cluster >= upgrade.HeldPromises {
+		code = protocol.CodeBelowFloor
 	}
 	r.answerProbe(m, s, b, code)
 }
@@ -154,6 +174,11 @@ func (o *owner) confirmed(m *protocol.Message, b *protocol.Confirmed) {
 
 // probed handles one member's answer to a Probe.
 func (o *owner) probed(a *activation, from string, code protocol.Code) {
+	if code == protocol.CodeBelowFloor {
+		// A lost promise may have been the only sign in this majority that another owner has written.
+		a.needsAll = true
+		code = protocol.CodeOK
+	}
 	o.proposer.noteAnswer(a, replicaAnswer{from: from, code: code})
 	isWriter := from == a.former
 	// A former writer that is no replica must confirm too. If it has no later write, the wait for it ends.
@@ -178,6 +203,8 @@ func (o *owner) probed(a *activation, from string, code protocol.Code) {
 		o.pump(a)
 	case code == protocol.CodeReceiving:
 		o.proposer.retryUnfilled(a)
+	case a.needsAll && !o.isProbeFeasible(a, a.stamp):
+		o.acquire(a)
 	}
 }
 
@@ -191,13 +218,13 @@ func (o *owner) hasProbeQuorum(a *activation) bool {
 	hasNoLaterWrite := func(id string) bool {
 		return a.hasAcked(id) || a.hasAnswered(id, protocol.CodeReceiving) && !slices.Contains(p.base, id)
 	}
-	return o.cluster.quorum(p, W, a.hasAcked) && o.cluster.quorum(p, o.probeQuorum(a.stamp), hasNoLaterWrite)
+	return o.cluster.quorum(p, W, a.hasAcked) && o.cluster.quorum(p, a.probeQuorum, hasNoLaterWrite)
 }
 
 // retryProbe handles the retry timer of a Probe.
 func (o *owner) retryProbe(a *activation) {
 	hasMajority := o.cluster.quorum(o.cluster.place(a.slot), W, a.hasAcked)
-	if hasMajority && (o.proposer.isOverdue(a) || !o.isProbeFeasible(a.slot, a.stamp)) {
+	if hasMajority && (o.proposer.isOverdue(a) || !o.isProbeFeasible(a, a.stamp)) {
 		// An epoch needs no further answers, but it takes two rounds with a sync each.
 		o.acquire(a)
 		return

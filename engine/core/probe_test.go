@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/upgrade"
 )
 
 // probeScene has three replicas of one key, whose owner is a. The method get is a query.
@@ -122,6 +123,53 @@ func TestColdReadWritesOnlyIfInDoubt(t *testing.T) {
 				t.Errorf("got %d writes and the runs %v, want one run, with writes: %t", s.writes, s.runs, c.wantWrite)
 			}
 		})
+	}
+}
+
+func TestKeyThatIsOnlyReadIsNeverWritten(t *testing.T) {
+	old := writtenBy("c", 1, 1)
+	s := newProbeScene(t, map[string]protocol.CopyMeta{"a": old, "b": old, "c": old})
+	s.call(t, "get")
+	s.dead["b"] = true // it has denied a later write, so a majority is enough from now on
+	for id := range uint64(3) {
+		s.step("a", s.now, &Call{ID: 2 + id, Request: protocol.Request{Key: s.key, Method: "get"}, Deadline: s.now + second})
+		s.deliver()
+	}
+	if s.writes > 0 || len(s.results) != 4 {
+		t.Errorf("got %d writes and %d results, want 0 and 4", s.writes, len(s.results))
+	}
+}
+
+func TestReplicaAnswersProbeFromItsSums(t *testing.T) {
+	type copies = map[string]protocol.CopyMeta
+	old := writtenBy("c", 1, 1)
+	promised := old
+	promised.Promised.Number++
+	for _, c := range []struct {
+		name      string
+		copies    copies
+		wantReads bool
+	}{
+		{"equal copies", copies{"a": old, "b": old, "c": old}, false},
+		{"no key", nil, false},
+		{"later write", copies{"a": old, "b": writtenBy("c", 1, 2), "c": old}, true},
+		{"higher promise", copies{"a": old, "b": promised, "c": old}, true},
+		{"missed key", copies{"a": old, "c": old}, true},
+		{"key that the owner has missed", copies{"b": old, "c": old}, true},
+	} {
+		s := newProbeScene(t, c.copies)
+		s.stable.Cluster = upgrade.ProbeSums
+		loads, on := 0, s.on
+		s.on = func(id string, x Effect) {
+			if _, isLoad := x.(*Load); isLoad && id == "b" {
+				loads++
+			}
+			on(id, x)
+		}
+		s.call(t, "get")
+		if (loads > 0) != c.wantReads || (s.writes > 0) != c.wantReads {
+			t.Errorf("%s: got %d reads at b and %d writes, want some of each: %t", c.name, loads, s.writes, c.wantReads)
+		}
 	}
 }
 

@@ -138,7 +138,12 @@ func (pr *proposer) sendProbe(a *activation) {
 }
 
 func (pr *proposer) probeOf(a *activation) *protocol.Probe {
-	return &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.needsPull(a)}
+	b := &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.needsPull(a)}
+	// By the time of a resend, another owner may have changed the local copy.
+	if a.slot.meta() == (protocol.CopyMeta{Promised: a.stamp.Epoch, Stamp: a.stamp}) {
+		b.BucketSum, _ = pr.copies.sums.ofBucket(a.slot)
+	}
+	return b
 }
 
 func (pr *proposer) newEpoch() protocol.Epoch {

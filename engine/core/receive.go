@@ -55,7 +55,7 @@ func (c *Core) receive(m *protocol.Message) {
 			c.replica.confirm(m, s, b)
 		}
 	case *protocol.Probe:
-		switch s := c.copies.await(m, b.Key); {
+		switch s := c.copies.awaitProbed(m, b); {
 		case s == nil:
 		case c.cluster.place(s).counts:
 			c.replica.probe(m, s, b)

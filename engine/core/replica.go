@@ -107,21 +107,34 @@ func (r *replica) learn(s *slot, b *protocol.Accept) protocol.Code {
 func (r *replica) prepare(m *protocol.Message, s *slot, b *protocol.Prepare) {
 	r.env.observe(b.Epoch) // keep up: after tombstone GC, members refuse low epoch numbers
 	ans := &protocol.Promise{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
+	isDurable := false
+	switch {
+	case ans.Code != protocol.CodeOK:
+	case b.Epoch.Less(r.copies.effective(s)): // an equal epoch is a repeated Prepare
+		ans.Code = protocol.CodeRefused
+	case r.mayHoldPromise(s):
+		isDurable = r.copies.holdPromise(s, b.Epoch)
+	default:
+		r.copies.promise(s, b.Epoch)
+	}
 	if ans.Code == protocol.CodeOK {
-		if b.Epoch.Less(r.copies.effective(s)) { // an equal epoch is a repeated Prepare
-			ans.Code = protocol.CodeRefused
-		} else {
-			r.copies.promise(s, b.Epoch)
-			r.owner.endIfFenced(s)
-			ans.Stamp = s.stamp
-			if b.Have.Less(s.stamp) {
-				// The owner lacks this state, which may be the last commit.
-				ans.Pages = r.copies.give(s)
-			}
+		r.owner.endIfFenced(s)
+		ans.Stamp = s.stamp
+		if b.Have.Less(s.stamp) {
+			// The owner lacks this state, which may be the last commit.
+			ans.Pages = r.copies.give(s)
 		}
 	}
 	ans.Promised = r.copies.effective(s)
-	r.cluster.send(m.From, ans)
+	r.cluster.emit(Send{Msg: r.cluster.message(0, m.From, ans), IsEarly: isDurable})
+}
+
+// mayHoldPromise reports whether a promise for the slot's key may stay in memory; see held.go.
+func (r *replica) mayHoldPromise(s *slot) bool {
+	p := r.cluster.placement
+	// A bulk copy reserves tokens that look empty, and a held promise could not be stored there.
+	mayBeCopying := !r.cluster.place(s).inBase || p.self.Refilling
+	return p.Cluster >= upgrade.HeldPromises && !mayBeCopying && !r.copies.held.isStopped
 }
 
 // accept handles an owner's request to store a commit. It verifies the page checksums, applies the
@@ -170,7 +183,7 @@ func (r *replica) ownerAwaitsAgreement(m *protocol.Message, s *slot) bool {
 func (r *replica) acceptCommit(s *slot, b *protocol.Accept) protocol.Code {
 	if b.Stamp.Epoch.Less(r.copies.effective(s)) {
 		// A newer owner may have read this copy already, and would miss the write.
-		return r.copies.refusal(s, b.Stamp.Epoch)
+		return s.refusal(b.Stamp.Epoch)
 	}
 	if !s.stamp.Less(b.Stamp) {
 		return protocol.CodeOK // the copy has this commit or a newer one
@@ -202,7 +215,7 @@ func (r *replica) confirm(m *protocol.Message, s *slot, b *protocol.Confirm) {
 	if ans.Code == protocol.CodeOK {
 		if b.Epoch.Less(r.copies.effective(s)) {
 			// A newer owner may have committed writes that the read would miss.
-			ans.Code = r.copies.refusal(s, b.Epoch)
+			ans.Code = s.refusal(b.Epoch)
 		} else {
 			r.copies.promise(s, b.Epoch)
 			r.owner.endIfFenced(s)

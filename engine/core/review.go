@@ -25,7 +25,7 @@ func (o *owner) renew(a *activation) {
 	case !moved && a.state == releasing && !o.cluster.canRelease(a.former):
 		// The former owner has stopped. The new epoch fences it.
 		o.proposer.startPrepare(a)
-	case !moved && a.state == probing && !o.isProbeFeasible(a.slot, a.stamp):
+	case !moved && a.state == probing && !o.isProbeFeasible(a, a.stamp):
 		// A member whose answer the Probe needs has stopped. An epoch needs only a majority.
 		o.acquire(a)
 	case moved || quorumsChanged:

@@ -220,10 +220,11 @@ func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 		o.end(a, "fenced")
 		return
 	}
-	if b.Code == protocol.CodeCollected {
-		// The replica refuses this epoch because it has collected tombstones. That does not prove
-		// that there is a newer owner, so the round may still finish with the others.
-		o.endAfterCollected(a, from)
+	if b.Code == protocol.CodeBelowFloor {
+		// The replica has collected tombstones, or has crashed. That does not prove that there is a
+		// newer owner, so the round may still finish with the others.
+		o.env.observe(b.Promised)
+		o.endBelowFloor(a, from)
 		return
 	}
 	alreadyAcked := a.hasAcked(from)
@@ -253,17 +254,15 @@ func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 	}
 }
 
-// endAfterCollected ends an activation because a replica has garbage-collected its key
-// (CodeCollected). That replica cannot tell whether this epoch predates the collection. The round
-// in flight continues without the replica, and succeeds if the others form a quorum. If the round
-// has already been resent, the activation ends immediately. The next activation gets an epoch high
-// enough for the replica to accept.
-func (o *owner) endAfterCollected(a *activation, from string) {
-	if a.round != nil && a.tries > 1 {
+// endBelowFloor ends an activation because a replica refuses its epoch for all keys (CodeBelowFloor).
+// The round in flight continues if the other replicas may form a quorum. The next activation gets an
+// epoch high enough for the replica to accept.
+func (o *owner) endBelowFloor(a *activation, from string) {
+	if o.proposer.roundNeeds(a, from) {
 		o.end(a, "fenced")
 		return
 	}
-	a.recordAnswer(replicaAnswer{from: from, code: protocol.CodeCollected})
+	a.recordAnswer(replicaAnswer{from: from, code: protocol.CodeBelowFloor})
 	o.windDown(a, "fenced")
 }
 

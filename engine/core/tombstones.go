@@ -112,7 +112,7 @@ func (f *tombstoneGC) slot(k protocol.Key) *slot {
 // garbage-collected now.
 func (f *tombstoneGC) mayCollect(s *slot) bool {
 	isTombstone := s.hasCopy() && !s.summary.HasState
-	isInUse := s.act != nil || s.want != nil
+	isInUse := s.act != nil || s.want != nil || s.held != nil
 	return isTombstone && !isInUse && f.cluster.placement.Stage == protocol.Stable && f.allReplicasUp(f.cluster.place(s))
 }
 

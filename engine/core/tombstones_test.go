@@ -446,7 +446,7 @@ func TestActivationEndsIfAReplicaHasCollectedItsKey(t *testing.T) {
 	s := newProbeScene(t, nil)
 	s.drop = func(m protocol.Message) bool {
 		if b, ok := m.Body.(*protocol.Accepted); ok && m.From == "b" {
-			b.Code = protocol.CodeCollected
+			b.Code = protocol.CodeBelowFloor
 		}
 		return false
 	}

@@ -140,7 +140,7 @@ type Accept struct {
 }
 
 // Accepted tells the owner whether a replica has stored a commit. It answers an Accept with
-// CodeOK, CodeRefused, CodeCollected, CodeNeedFull, CodeReceiving, CodeStored, CodeMoved or CodeStale.
+// CodeOK, CodeRefused, CodeBelowFloor, CodeNeedFull, CodeReceiving, CodeStored, CodeMoved or CodeStale.
 type Accepted struct {
 	Op       uint64
 	Key      Key // Key and Promised may be zero with CodeOK
@@ -172,10 +172,14 @@ type Probe struct {
 	Key      Key
 	Stamp    Stamp
 	IsRepeat bool // see Prepare
+	// BucketSum is the sum of the key's bucket at the owner, whose copy has Stamp and no higher promise.
+	// A replica with the same sum need not read its copy. It is zero if the owner has no such sum.
+	BucketSum Sum
 }
 
 // Confirmed tells the owner whether a replica still accepts its epoch. It answers a Confirm with
-// CodeOK, CodeRefused, CodeCollected, CodeReceiving, CodeMoved or CodeStale. It also answers a Probe.
+// CodeOK, CodeRefused, CodeBelowFloor, CodeReceiving, CodeMoved or CodeStale. It also answers a Probe.
+// CodeBelowFloor then means that the replica has the stamp, but may have lost a higher promise.
 type Confirmed Accepted
 
 // PullMode says what a pull is for: a bulk copy, the switch stage, or a refill.

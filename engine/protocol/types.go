@@ -192,7 +192,7 @@ const (
 	CodeReceiving           // replica: the key is not filled on this member yet
 	CodeMoved               // replica: it is not in the key's current replica sets
 	CodeClosing             // not run: the member is stopping
-	CodeCollected           // replica: it garbage-collected the key and may have promised a higher epoch
+	CodeBelowFloor          // replica: it may have promised a higher epoch, and collected the key or crashed since
 	CodeStored              // replica: it has stored the commit, but does not count, because the key is not filled yet
 	CodeHandedOver          // like CodeMoved, and it has no copy or activation of any key that has moved
 	CodeSkewed              // replica: its cluster time is far from Message.Wall
@@ -201,7 +201,7 @@ const (
 
 func (c Code) String() string {
 	return [...]string{"ok", "unavailable", "unknown-outcome", "overloaded", "rejected", "redirect", "app", "stale",
-		"refused", "need-full", "receiving", "moved", "closing", "collected", "stored", "handed-over", "clock-skew", "agreed"}[c]
+		"refused", "need-full", "receiving", "moved", "closing", "below-floor", "stored", "handed-over", "clock-skew", "agreed"}[c]
 }
 
 // Result is the answer to a call.

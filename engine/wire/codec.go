@@ -237,6 +237,9 @@ func (c *coder) body(b protocol.Body) {
 		c.key(&b.Key)
 		c.stamp(&b.Stamp)
 		c.flag(&b.IsRepeat)
+		if c.cluster >= upgrade.ProbeSums {
+			c.sum(&b.BucketSum)
+		}
 	case *protocol.Confirmed:
 		c.accepted((*protocol.Accepted)(b))
 	case *protocol.Release:

@@ -27,8 +27,7 @@ func (c *coder) digests(all *[]protocol.Digest) {
 		} else {
 			c.tokens(&d.TokenRange)
 		}
-		c.u64(&d.Sum[0])
-		c.u64(&d.Sum[1])
+		c.sum(&d.Sum)
 	})
 }
 
@@ -72,4 +71,9 @@ func digestFlags(d *protocol.Digest, previousEnd protocol.Position) (flags uint8
 		flags |= digestIsDivisible
 	}
 	return flags
+}
+
+func (c *coder) sum(s *protocol.Sum) {
+	c.u64(&s[0])
+	c.u64(&s[1])
 }

@@ -65,7 +65,7 @@ func samples() []protocol.Message {
 		&protocol.Accepted{Op: 1, Key: k, Code: protocol.CodeNeedFull, Promised: e, Debt: 9},
 		&protocol.Confirm{Op: 1, Key: k, Epoch: e},
 		&protocol.Cancel{ID: 1, Key: k},
-		&protocol.Probe{Op: 1, Key: k, Stamp: protocol.Stamp{Epoch: e, Seq: 2}},
+		&protocol.Probe{Op: 1, Key: k, Stamp: protocol.Stamp{Epoch: e, Seq: 2}, BucketSum: protocol.Sum{3, 4}},
 		&protocol.Confirmed{Op: 1, Key: k, Code: protocol.CodeHandedOver, Promised: e},
 		&protocol.CopyRanges{PullID: protocol.PullID{Session: 6, Mode: protocol.PullCopy, Seq: 2},
 			Ranges: []protocol.TokenRange{{First: 1, Last: 1 << 63}}, Replicas: 3, NextReplicas: 4, MaxBytes: 9, FirstKey: k},

@@ -4,7 +4,8 @@
  * What is in it: placements in the order of the log, each member at a version of its own; promises and stamps; the fence;
  * quorums of S and S'; activations that write back, write and read; filling, refilling after lost memory, shrinking sets;
  * learners; aborted and retargeted steps; copies that are dropped. The stage copy is left out: its quorums are those of
- * stable, and what is pulled in it counts for nothing. With SPOOLS, a bulk copy may be ingested at any later time.
+ * stable, and what is pulled in it counts for nothing. With SPOOLS, a bulk copy may be ingested at any later time. With
+ * RESTARTS, replicas hold promises in memory, and lose them.
  *
  * How: a request that was sent stays sent. Each member may take it at any time, late, again, or never, and its answer
  * counts at once or never; so loss, doubling, delay and reordering need no channel. Owners are not modelled: anybody may
@@ -36,6 +37,9 @@
 #endif
 #ifndef CRASHES
 #define CRASHES 0	/* members that lose their memory */
+#endif
+#ifndef RESTARTS
+#define RESTARTS 0	/* members that lose their held promise, and keep their disk */
 #endif
 #ifndef WRITERS
 #define WRITERS 1	/* activations that write, a bit each */
@@ -91,6 +95,12 @@ byte got[M];		/* who has answered its pulls in the present session */
 byte ses[M];		/* the session: the step, or REFILL */
 byte fil[M];		/* the step it has filled last, 0: none */
 bool lost[M];		/* it lost its memory and has not refilled */
+#if RESTARTS > 0
+byte restarts;
+byte kept[M];		/* the promise on its disk; below prom while that is held */
+byte flr[M];		/* its floor: the promise for all keys */
+byte filledflr[M];	/* its floor when it last pulled */
+#endif
 #ifdef SPOOLS
 byte spooled[M];	/* stamp of the copy that waits for its ingestion, 0: none */
 #endif
@@ -215,12 +225,35 @@ byte seen;		/* the longest state that was answered */
 #define confirmed(a)	(majS(a) && majN(a))
 #endif
 
+/* ---- held promises ---- */
+/*
+ * The ceiling is the held promise itself here. That of the code is higher, and the floor that it becomes refuses more, which
+ * is like the loss of a message. No timer stores a promise here, because that too only makes members refuse more.
+ */
+#if RESTARTS > 0
+/* Go: core.copies.setMeta, core.copies.storeHeldPromises */
+#define store(r)	kept[r] = prom[r]
+#define stored(r)	kept[r]
+#define floorOf(r)	flr[r]
+#else
+#define store(r)	skip
+#define stored(r)	prom[r]
+#define floorOf(r)	0
+#endif
+/* Go: core.copies.effective */
+#define allows(r, e)	(prom[r] <= (e) && floorOf(r) <= (e))
+/* Go: core.replica.mayHoldPromise */
+#define mayHold(r, v)	(has(S[v], r) && !lost[r])
+
 /* ---- a member adopts a version: what it held of a key that it is to gain was not kept up to date ---- */
 /* The copy is discarded once in a step. A restart is no event here, so it must not discard it again. */
-/* Go: core.cluster.enter, core.receiver.discardLeftovers, core.receiver.markClean */
+/* Go: core.Core.adopt, core.cluster.enter, core.receiver.discardLeftovers, core.receiver.markClean */
 inline adopt(r, v) {
 	if
 	:: ver[r] < v ->
+#ifndef HELD_ACROSS_VERSIONS
+		store(r);
+#endif
 		if
 		:: joins(r, v) && T[v] > ver[r] -> st[r] = 0
 		:: else
@@ -305,6 +338,10 @@ inline promise(a, r) {
 	adopt(r, av[a]);
 	prom[r] = ep[a];
 	if
+	:: mayHold(r, av[a])
+	:: else -> store(r)
+	fi;
+	if
 	:: has(CREATORS, a) || has(EXPIRERS, a) && pm[a] != 0	/* the first promise is the owner's own */
 	:: else -> max(best[a], st[r])
 	fi;
@@ -333,6 +370,7 @@ inline write(a) {
 inline accept(a, w, r, v) {
 	adopt(r, v);
 	prom[r] = ep[a]; st[r] = stamp(a, w);
+	store(r);
 	if
 	:: ph[a] == OPENING + 2*w && (av[a] == v || adds(a, v)) -> pm[a] = pm[a] | one(r)
 	:: else
@@ -360,6 +398,7 @@ inline learn(a, w, r, v) {
 	prom[r] = 0;
 #endif
 	max(prom[r], ep[a]);
+	store(r);
 	st[r] = stamp(a, w)
 }
 
@@ -367,7 +406,10 @@ inline read(a) { ph[a] = READING; need[a] = seen; red[a] = true }
 
 inline confirm(a, r) {
 	adopt(r, av[a]);
-	prom[r] = ep[a];
+	if
+	:: prom[r] < ep[a] -> prom[r] = ep[a]; store(r)
+	:: else
+	fi;
 	pm[a] = pm[a] | one(r)
 }
 
@@ -487,14 +529,21 @@ inline pull(r, q, v) {
 	got[r] = got[r] | one(q);
 #ifdef PROMISES_SKIPPED
 	if
-	:: st[q] != 0 -> max(prom[r], prom[q])
+	:: st[q] != 0 -> max(prom[r], stored(q))
 	:: else
 	fi;
 #elif !defined(PROMISES_LEFT)
-	max(prom[r], prom[q]);
+	max(prom[r], stored(q));
+#endif
+#if RESTARTS > 0
+#ifndef FLOOR_LEFT
+	max(flr[r], flr[q]);
+#endif
+	filledflr[r] = flr[r];
 #endif
 	max(st[r], st[q]);
 	max(prom[r], st[r] / 2);
+	store(r);
 	if
 	:: enough(r, v) ->
 		if
@@ -509,7 +558,7 @@ inline pull(r, q, v) {
 /* spool takes the copy of one source, at any version. ingest puts it in the place of whatever r has by then. */
 /* Go: core.copies.reserve, core.copies.releaseSpool */
 inline spool(r, q) { spooled[r] = st[q] }
-inline ingest(r) { st[r] = spooled[r]; prom[r] = st[r] / 2; spooled[r] = 0 }
+inline ingest(r) { st[r] = spooled[r]; prom[r] = st[r] / 2; store(r); spooled[r] = 0 }
 
 /* ---- the log ---- */
 #if M == 4
@@ -553,7 +602,20 @@ inline crash(r) {
 #ifdef SPOOLS
 	spooled[r] = 0;
 #endif
+#if RESTARTS > 0
+	kept[r] = 0; flr[r] = 0; filledflr[r] = 0;
+#endif
 	ver[r] = head
+}
+
+/* restart takes a member's held promise. The log gives it no version, so all that was sent to it may still arrive. */
+/* Go: core.newCopies */
+inline restart(r) {
+	restarts++;
+#ifndef NO_CEILING
+	flr[r] = prom[r];
+#endif
+	prom[r] = kept[r]
 }
 
 /* tolerated: fewer are without memory than a write needs members */
@@ -571,7 +633,7 @@ inline crash(r) {
 #define leaves(r, v)	(ver[r] <= v && v <= head && !has(N[v] | S[v], r))
 #endif
 
-inline drop(r, v) { ver[r] = v; st[r] = 0; prom[r] = 0; got[r] = 0; ses[r] = 0; fil[r] = 0; lost[r] = false }
+inline drop(r, v) { ver[r] = v; st[r] = 0; prom[r] = 0; store(r); got[r] = 0; ses[r] = 0; fil[r] = 0; lost[r] = false }
 
 /* ---- what may happen next: an event is enabled for a choice of activation, write, member, other member, version ---- */
 byte a, w, r, q, v;	/* the choice; nothing between two events */
@@ -581,11 +643,13 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 /* Go: core.replica.admit, core.operation.hasAcked */
 #define admits(a, r)	(inSets(a, r) && !has(pm[a], r) && current(r, av[a]) && counts(r, av[a]))
 /* Go: core.replica.prepare, core.replica.confirm, core.copies.effective */
-#define asked(a, r)	(admits(a, r) && prom[r] <= ep[a])
+#define asked(a, r)	(admits(a, r) && allows(r, ep[a]))
 
 /* Go: core.replica.probe */
 #ifdef PROBE_ANY_PROMISE
 #define unpromised(r)	true
+#elif RESTARTS > 0 && !defined(PROBE_BELOW_FLOOR)
+#define unpromised(r)	(prom[r] == st[r] / 2 && (st[r] == 0 || filledflr[r] <= prom[r]))
 #else
 #define unpromised(r)	(prom[r] == st[r] / 2)
 #endif
@@ -615,7 +679,7 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #ifdef LOWER_EPOCH
 #define bound(a, r)	true
 #else
-#define bound(a, r)	(prom[r] <= ep[a])
+#define bound(a, r)	allows(r, ep[a])
 #endif
 /* Go: core.replica.acceptCommit, core.owner.roundAnswer */
 #define unheard(a, w, r, v) (st[r] == stamp(a, w) && ph[a] == OPENING + 2*w && av[a] == v && !has(pm[a], r))
@@ -695,6 +759,8 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #endif
 /* Go: membership.draft.register */
 #define canCrash(r)	(crashes < CRASHES && head + 1 < V && tolerated(r))
+/* Go: core.copies.holdPromise */
+#define canRestart(r)	(restarts < RESTARTS && kept[r] != prom[r])
 
 /* All choices, one option each: one that is not enabled costs a look at its guard and no state. */
 #define beginV(a, v)	:: d_step { canBegin(a, v) -> begin(a, v) }
@@ -709,6 +775,7 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #define spoolQ(r, q)	:: d_step { canSpool(r, q) -> spool(r, q) }
 #define ingestR(r)	:: d_step { canIngest(r) -> ingest(r) }
 #define crashR(r)	:: d_step { canCrash(r) -> crash(r) }
+#define restartR(r)	:: d_step { canRestart(r) -> restart(r) }
 
 #define beginA(a)	eachV2(beginV, a)
 #define goOnA(a)	eachV2(goOnV, a)
@@ -808,6 +875,9 @@ end:	do
 #ifdef SPOOLS
 	eachPair(spoolQ)
 	eachR(ingestR)
+#endif
+#if RESTARTS > 0
+	eachR(restartR)
 #endif
 	/* the log */
 	:: d_step { head + 1 < V && canStep(R1) -> place(S[head], R1, head + 1) }

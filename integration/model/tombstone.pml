@@ -10,10 +10,13 @@
  *
  * No majority of the replicas that count may have the old state as its newest one.
  *
+ * With HELD, B may at any time hold a promise to the next owner in memory, and lose it. It must keep that promise.
+ *
  * Comments that begin with "Go:" are as in key.pml. spaces_test.go lists the variants that must fail.
  */
 
 #define A 0
+#define B 1
 #define D 3
 
 /* stamps */
@@ -24,6 +27,7 @@
 /* epochs */
 #define OWNER 1
 #define ABOVE 2
+#define NEXT 3
 
 /* stages */
 #define STABLE 0
@@ -37,6 +41,15 @@ bool agreed;		/* a poll has succeeded, so a Purge may arrive */
 byte stage;
 bool inStep[3];		/* the replica has adopted a placement of the change */
 
+/* the promise of B to the next owner */
+bool given, held;
+byte floor[4];
+#ifdef HELD
+#define holds(r)	(r == B && held)
+#else
+#define holds(r)	false
+#endif
+
 /* the fill of D */
 bool clean;		/* it has discarded its leftovers */
 bool answered[3];
@@ -46,7 +59,7 @@ bool filled;
 
 #define hasCopy(r)	(st[r] != NONE || prom[r] != 0)
 /* Go: core.copies.effective */
-#define effective(r)	(hasCopy(r) -> prom[r] : collected[r])
+#define effective(r)	(holds(r) || floor[r] == NEXT -> NEXT : (hasCopy(r) -> prom[r] : collected[r]))
 #define wants		(listed[0] > st[D] || listed[1] > st[D] || listed[2] > st[D])
 
 #ifdef REFILL
@@ -95,15 +108,26 @@ inline install(r, stamp) {
 #define canAgree	(!agreed && stage == STABLE && agrees(0) && agrees(1) && agrees(2))
 #endif
 
-/* Go: core.tombstoneGC.purge */
-#define canPurge(r)	(agreed && st[r] == TOMBSTONE && !inStep[r])
+/* Go: core.tombstoneGC.purge, core.tombstoneGC.mayCollect */
+#ifdef HELD_COLLECTED
+#define canPurge(r)	(agreed && st[r] == TOMBSTONE && !inStep[r] && prom[r] == OWNER)
+#else
+#define canPurge(r)	(agreed && st[r] == TOMBSTONE && !inStep[r] && prom[r] == OWNER && !holds(r))
+#endif
 
 inline purge(r) {
 #ifndef PROMISE_COLLECTED
 	collected[r] = ABOVE;
 #endif
-	st[r] = NONE; prom[r] = 0
+	st[r] = NONE; prom[r] = 0; held = held && r != B
 }
+
+/* Go: core.replica.prepare, core.copies.holdPromise */
+#define canHold		(!given)
+/* Go: core.copies.storeHeldPromises */
+#define canStore	held
+/* Go: core.newCopies */
+#define canCrash	held
 
 /* Go: core.receiver.discardLeftovers */
 #define canDiscard	(stage != STABLE && !clean)
@@ -127,6 +151,7 @@ inline list(q) {
 #ifndef COLLECTED_LEFT
 	max(collected[D], collected[q]);
 #endif
+	max(floor[D], floor[q]);
 	if
 	:: st[D] < st[q] ->
 		listed[q] = st[q];
@@ -197,6 +222,12 @@ end:	do
 	:: d_step { canRestart -> restart() }
 	:: d_step { canFill -> filled = true }
 	:: d_step { stage < SWITCH || stage == SWITCH && filled -> stage++ }
+#ifdef HELD
+	:: d_step { canHold -> given = true; held = true }
+	:: d_step { canStore -> prom[B] = NEXT; held = false }
+	:: d_step { canCrash -> floor[B] = NEXT; held = false }
+	:: assert(!given || effective(B) == NEXT)
+#endif
 	:: assert(!revived)
 	od
 }

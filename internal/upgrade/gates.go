@@ -153,3 +153,11 @@ const AnnotatedMessages = 5
 // Steering is the cluster version from which the placement has cordons and preferred owners, and a change
 // can set weights. An older member would choose other owners, and could not apply these commands.
 const Steering = 5
+
+// HeldPromises is the cluster version from which a replica holds promises in memory, below a ceiling on its disk.
+// An older binary would ignore the ceiling after a crash.
+const HeldPromises = 5
+
+// ProbeSums is the cluster version from which a Probe has the sum of its key's bucket. An older member could not
+// decode it.
+const ProbeSums = 5

@@ -262,13 +262,22 @@ func (c *checks) promised(h *history) {
 	set := l.set(h.key)
 	var missing []string
 	for _, id := range set {
-		if d := c.s.host(id).disk; !l.lostCopies(id) && d.promise(h.key).Less(h.epoch) {
+		if !l.lostCopies(id) && !c.s.host(id).hasPromised(h.key, h.epoch) {
 			missing = append(missing, id)
 		}
 	}
 	if len(missing) >= core.R(len(set)) {
 		c.s.fail("%s of %s was at work, and %v of %v count without having promised it at %s", h.epoch, h.key, missing, set, l.p.String())
 	}
+}
+
+// hasPromised reports whether a member refuses the epochs below e for a key, now and after a crash.
+func (h *host) hasPromised(k protocol.Key, e protocol.Epoch) bool {
+	if !h.disk.promise(k).Less(e) {
+		return true
+	}
+	isBelowCeiling := e.Less(h.disk.mark("ceiling", k))
+	return isBelowCeiling && (!h.up() || !h.coreOf(k).Explain(k).Copy.Promised.Less(e))
 }
 
 // mustHold is the minimum stamp that a member must store for a key before it may count in the

@@ -26,8 +26,8 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 // reachKinds lists the coverage points: rare situations that the runs must reach, by the names
 // under which they are counted.
 var reachKinds = []string{
-	"cold-read", "early-answer", "early-copy", "empty-bulk-copy", "equal-sum", "evicted", "expired", "farewell",
-	"fetch-cut", "floor-restored", "handed-over", "inapplicable", "inapplicable-repeat", "later-write", "left",
+	"below-floor", "cold-read", "early-answer", "early-copy", "empty-bulk-copy", "equal-sum", "evicted", "expired", "farewell",
+	"fetch-cut", "floor-restored", "handed-over", "held-promise", "inapplicable", "inapplicable-repeat", "later-write", "left",
 	"load", "ingestion", "local-read", "orphan-kept", "overload", "passed-on", "pull-cut", "snapshot", "stale-bulk-copy",
 	"stored-unfilled", "together", "token-compared-in-parts", "token-compared-whole", "token-copied-in-parts",
 	"token-filled-in-parts", "token-ingested-in-parts", "too-large", "unlisted-range", "watched",
@@ -281,6 +281,9 @@ func (in injector) stopGracefully(h *host, wipe bool) {
 	h.later(s.between(0, 500*time.Millisecond), func() {
 		if s.chance(0.7) {
 			s.log.phase(h, membership.Stopped)
+		}
+		if h.member.Supports != older.supports {
+			h.step(&core.Stop{})
 		}
 		h.later(s.between(0, 30*time.Millisecond), func() {
 			in.crashFor(h, wipe && !s.calm && (s.o.Faults.Loss || s.log.tolerates(h)), in.backAfter)

@@ -27,6 +27,10 @@ func (c *checks) replicates(h *host, e *core.Send) {
 		if h.probes[b.Key].op != b.Op {
 			h.probes[b.Key] = probeSent{b.Op, b.Stamp, c.laterWrites(h, b)}
 		}
+	case *protocol.Promise:
+		if e.IsEarly {
+			c.promisesEarly(h, b)
+		}
 	case *protocol.Accepted:
 		accept, isKnown := c.requests[requestID{m.To, m.From, b.Op}].(*protocol.Accept)
 		if isKnown && b.Code == protocol.CodeOK {
@@ -40,9 +44,23 @@ func (c *checks) replicates(h *host, e *core.Send) {
 		if b.Code == protocol.CodeHandedOver {
 			c.s.reach("handed-over")
 		}
-		if e.IsEarly && b.Code == protocol.CodeOK {
+		if b.Code == protocol.CodeBelowFloor {
+			c.s.reach("below-floor")
+		}
+		if e.IsEarly && (b.Code == protocol.CodeOK || b.Code == protocol.CodeBelowFloor) {
 			c.confirmsEarly(h, b.Key, c.requests[requestID{m.To, m.From, b.Op}])
 		}
+	}
+}
+
+// promisesEarly checks a Promise that does not wait for the disk. A crash must take back neither its
+// stamp nor the promise.
+func (c *checks) promisesEarly(h *host, b *protocol.Promise) {
+	c.s.reach("held-promise")
+	has, ceiling := h.disk.records[b.Key].Meta.Stamp, h.disk.mark("ceiling", b.Key)
+	if c.s.o.Cluster.Durable && (has != b.Stamp || !b.Promised.Less(ceiling)) {
+		c.s.fail("%s promises %s for %s with %s at once, and has %s and the ceiling %s on its disk",
+			h.id, b.Promised, b.Key, b.Stamp, has, ceiling)
 	}
 }
 
@@ -99,7 +117,7 @@ type incarnation struct {
 	inc  uint64
 }
 
-// laterWrites returns the members that h must ask in a Probe, and that have a later write of its epoch.
+// laterWrites returns the members that h must ask in a Probe, and that have a later write.
 func (c *checks) laterWrites(h *host, b *protocol.Probe) (holders []incarnation) {
 	x := h.coreOf(b.Key)
 	asked := slices.Concat(votingSets(x.Explain(b.Key))...)
@@ -115,10 +133,10 @@ func (c *checks) laterWrites(h *host, b *protocol.Probe) (holders []incarnation)
 	return holders
 }
 
-// hasLaterWrite reports whether the disk of h has a later write of a key in the epoch of a stamp.
+// hasLaterWrite reports whether the disk of h has a later write of a key than a stamp. The zero stamp
+// may be that of a collected tombstone, so nothing is known to be later.
 func (h *host) hasLaterWrite(k protocol.Key, than protocol.Stamp) bool {
-	has := h.disk.records[k].Meta.Stamp
-	return has.Epoch == than.Epoch && than.Less(has) && !h.s.log.lostCopies(h.id)
+	return !than.IsZero() && than.Less(h.disk.records[k].Meta.Stamp) && !h.s.log.lostCopies(h.id)
 }
 
 // missesNoWrite checks a read without an epoch. A caller may read to learn the outcome of a write. So
