@@ -28,7 +28,7 @@ type copies struct {
 	held    heldPromises
 
 	floor     protocol.Epoch // lower bound of every key's promise
-	fillFloor protocol.Epoch // the floor when copies were last pulled; see mayLackPromise
+	fillFloor protocol.Epoch // the floor when copies were last pulled; see mayMissPromise
 	collected protocol.Epoch // implicit promise of every key without a copy here; see tombstones.go
 
 	origin    protocol.Time            // the Time at which Uptime was 0
@@ -323,9 +323,9 @@ func (c *copies) noteFill() {
 	}
 }
 
-// mayLackPromise reports whether a slot's state may have been pulled without the higher promise that
+// mayMissPromise reports whether a slot's state may have been pulled without the higher promise that
 // marks it as uncommitted. That promise is lost if its replica has crashed while it was held.
-func (c *copies) mayLackPromise(s *slot) bool {
+func (c *copies) mayMissPromise(s *slot) bool {
 	return !s.stamp.IsZero() && s.stamp.Epoch.Less(c.fillFloor)
 }
 

@@ -13,6 +13,7 @@
 //	env          env.go                       configuration, time, effects and timers
 //	cluster      placing.go, placement.go     placements, connections, and each key's replica sets
 //	copies       copies.go, cache.go          what this member stores and has promised
+//	             held.go                      promises that are only in memory
 //	parked       parked.go                    messages that wait for a newer placement
 //	handover     handoff_offer.go             offers copies to the members that should hold them
 //	receiver     handoff_pull.go              pulls copies from other members

@@ -116,7 +116,7 @@ func (r *replica) probe(m *protocol.Message, s *slot, b *protocol.Probe) {
 	code := r.admit(m, s)
 	// A higher promise means that a newer owner may have chosen another state. The stamp is then
 	// not committed even if a majority has it, because fills also copy uncommitted writes.
-	isSame := s.stamp == b.Stamp && s.promised == b.Stamp.Epoch && !r.copies.mayLackPromise(s)
+	isSame := s.stamp == b.Stamp && s.promised == b.Stamp.Epoch && !r.copies.mayMissPromise(s)
 	isAnswerable := code == protocol.CodeOK || code == protocol.CodeReceiving
 	if code == protocol.CodeOK && !isSame || isAnswerable && r.mayHaveLaterWrite(s, b.Stamp) {
 		code = protocol.CodeRefused

@@ -21,6 +21,7 @@
 //   - the promised epoch and the stamp of a copy never decrease within an incarnation, unless the
 //     copy is legitimately dropped or discarded;
 //   - no member takes back what it has promised for a collected tombstone;
+//   - a promise counts only if it is on the disk, or held in memory below a ceiling on the disk;
 //   - acknowledged writes are durable: every read quorum (core.R) of a key's replicas with intact
 //     data includes one that has the newest acknowledged stamp;
 //   - a commit has a quorum of members that count, and a read without an epoch misses no write
