@@ -75,13 +75,11 @@ var keySpaces = []space{
 	{name: "expiry-replace", defs: replace3 + " -DV=3 -DWRITERS=3 -DEXPIRERS=2", long: true,
 		about: "ABC -> BCD, a delete without an activation"},
 	{name: "held", defs: stay3 + " -DV=2 -DRESTARTS=3" + both, about: "ABC, all members lose held promises"},
-	{name: "held-replace-two", defs: replace2 + " -DV=3 -DRESTARTS=1" + one, long: true, about: "AB -> BC, a held promise is lost"},
-	{name: "held-expiry", defs: stay3 + " -DV=2 -DRESTARTS=1" + expiring, long: true,
+	{name: "held-replace-two", defs: replace2 + " -DV=3 -DRESTARTS=1" + one, about: "AB -> BC, a held promise is lost"},
+	{name: "held-lose", defs: shrink3 + " -DV=3 -DRESTARTS=1" + one, long: true, about: "ABC -> BC, a held promise is lost"},
+	{name: "held-expiry", defs: stay3 + " -DV=2 -DRESTARTS=1" + expiring,
 		about: "ABC, a held promise is lost, a delete without an activation"},
-	{name: "held-probe", defs: stay3 + " -DV=2 -DRESTARTS=2" + probing, long: true,
-		about: "ABC, held promises are lost, a read without an epoch"},
-	{name: "held-probe-crash", defs: stay3 + " -DV=2 -DRESTARTS=1 -DCRASHES=1" + probing, long: true,
-		about: "the same, and one member loses its memory"},
+	{name: "held-probe", defs: stay3 + " -DV=2 -DRESTARTS=2" + probing, about: "ABC, held promises are lost, a read without an epoch"},
 
 	{name: "no-ceiling", defs: stay3 + " -DV=2 -DRESTARTS=1 -DNO_CEILING" + both, fails: true,
 		about: "a member that restarts forgets its held promise"},
@@ -171,7 +169,8 @@ var keySpaces = []space{
 		about: "ABC -> BCD, retargeted to ABD on the way"},
 	{name: "replace-activations", defs: replace3 + " -DV=3" + third, soak: true, about: "ABC -> BCD, three activations"},
 	{name: "held-replace", defs: replace3 + " -DV=3 -DRESTARTS=1" + one, soak: true, about: "ABC -> BCD, a held promise is lost"},
-	{name: "held-lose", defs: shrink3 + " -DV=3 -DRESTARTS=1" + one, soak: true, about: "ABC -> BC, a held promise is lost"},
+	{name: "held-probe-crash", defs: stay3 + " -DV=2 -DRESTARTS=1 -DCRASHES=1" + probing, soak: true,
+		about: "ABC, a held promise is lost, one member loses its memory, a read without an epoch"},
 	{name: "three-rings", defs: rings3 + " -DV=5 -DDROPS" + one, soak: true, about: "ABC -> BCD -> ACD"},
 }
 
