@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"chainmail/bench/load"
 	"chainmail/internal/process"
 )
 
@@ -246,7 +247,7 @@ type memberStatus struct {
 
 // members returns the members that have not left.
 func (a *agents) members() (all []memberStatus, _ error) {
-	body, err := readResponse(http.Get("http://" + a.configs["m1"].HTTP + "/v1/members"))
+	body, err := load.ReadResponse(http.Get("http://" + a.configs["m1"].HTTP + "/v1/members"))
 	if err := cmp.Or(err, json.Unmarshal(body, &all)); err != nil {
 		return nil, err
 	}

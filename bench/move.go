@@ -6,11 +6,12 @@ import (
 	"cmp"
 	"encoding/base64"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"time"
+
+	"chainmail/bench/load"
 )
 
 // partReplace replaces a member while there are no calls, and counts the work for each moved copy.
@@ -60,7 +61,7 @@ func (a *agents) keyURL(member, key string) string {
 }
 
 func (a *agents) get(member, key string) error {
-	_, err := readResponse(httpCaller.Get(a.keyURL(member, key) + "/get"))
+	_, err := load.ReadResponse(httpCaller.Get(a.keyURL(member, key) + "/get"))
 	return err
 }
 
@@ -68,20 +69,8 @@ func (a *agents) put(member, key string) error { return a.putValue(member, key, 
 
 func (a *agents) putValue(member, key string, value []byte) error {
 	body := fmt.Appendf(nil, `{"value_base64":"%s"}`, base64.StdEncoding.EncodeToString(value))
-	_, err := readResponse(httpCaller.Post(a.keyURL(member, key)+"/put", "application/json", bytes.NewReader(body)))
+	_, err := load.ReadResponse(httpCaller.Post(a.keyURL(member, key)+"/put", "application/json", bytes.NewReader(body)))
 	return err
-}
-
-func readResponse(r *http.Response, err error) ([]byte, error) {
-	if err != nil {
-		return nil, err
-	}
-	defer r.Body.Close()
-	body, err := io.ReadAll(r.Body)
-	if r.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s: %s: %s", r.Request.URL, r.Status, body)
-	}
-	return body, err
 }
 
 // partRestart kills a member and starts it again.

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"sync/atomic"
 
+	"chainmail/bench/load"
 	"chainmail/client"
 	"chainmail/internal/api"
 	"chainmail/internal/batch"
@@ -129,13 +130,13 @@ func (c httpAPICaller) keyURL(key string) string {
 
 func (c httpAPICaller) put(key, text string) error {
 	body := bytes.NewReader([]byte(`{"value":"` + text + `"}`))
-	_, err := readResponse(httpCaller.Post(c.keyURL(key)+"/put", "application/json", body))
+	_, err := load.ReadResponse(httpCaller.Post(c.keyURL(key)+"/put", "application/json", body))
 	return err
 }
 
 func (c httpAPICaller) get(key string) (string, error) {
 	var answer struct{ Value string }
-	body, err := readResponse(httpCaller.Get(c.keyURL(key) + "/get"))
+	body, err := load.ReadResponse(httpCaller.Get(c.keyURL(key) + "/get"))
 	err = cmp.Or(err, json.Unmarshal(body, &answer))
 	return answer.Value, err
 }
@@ -160,7 +161,7 @@ func (c httpAPICaller) publish(records []topic.Record[string]) error {
 		return err
 	}
 	target := c.client().Endpoints()[0] + api.Publish.At(texts.Name()).Path()
-	_, err = readResponse(httpCaller.Post(target, "application/json", bytes.NewReader(body)))
+	_, err = load.ReadResponse(httpCaller.Post(target, "application/json", bytes.NewReader(body)))
 	return err
 }
 

@@ -194,6 +194,9 @@ func improveErrors(cmd *cobra.Command) {
 				if len(args) == 0 {
 					return usage("arguments are missing; usage: %s", cmd.UseLine())
 				}
+				if slices.Contains(args, "") {
+					return usage("an argument is empty; usage: %s", cmd.UseLine())
+				}
 				return usage("unexpected arguments %q; usage: %s", args, cmd.UseLine())
 			}
 			return nil

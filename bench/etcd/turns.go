@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -92,14 +91,5 @@ func (g gateway) post(method string, request map[string][]byte) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	r, err := g.client.Post(g.url+"/v3/kv/"+method, "application/json", bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	defer r.Body.Close()
-	answer, err := io.ReadAll(r.Body)
-	if r.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s: %s: %s", method, r.Status, answer)
-	}
-	return answer, err
+	return load.ReadResponse(g.client.Post(g.url+"/v3/kv/"+method, "application/json", bytes.NewReader(body)))
 }

@@ -49,6 +49,7 @@ type Store struct {
 	PIDs     []int // of its servers
 
 	freshKeys atomic.Int64
+	zipfRank  func(*rand.Rand) int // nil until a turn needs it
 }
 
 // Key returns the name of a key.
@@ -124,8 +125,10 @@ func (s *Store) chooserOf(c Choice) func(*rand.Rand) int {
 		return func(*rand.Rand) int { return s.Keys + int(s.freshKeys.Add(1)) }
 	case Skewed:
 		const prime = 611_953 // scatters the hot keys, which an ordered store would otherwise keep on few pages
-		rank := Zipf(s.Keys, 0.99)
-		return func(r *rand.Rand) int { return rank(r) * prime % s.Keys }
+		if s.zipfRank == nil {
+			s.zipfRank = Zipf(s.Keys, 0.99)
+		}
+		return func(r *rand.Rand) int { return s.zipfRank(r) * prime % s.Keys }
 	}
 	return func(r *rand.Rand) int { return r.IntN(s.Keys) }
 }
