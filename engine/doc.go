@@ -38,7 +38,7 @@
 // core.Load). The Runner decides on which goroutine the handlers of actors run.
 //
 // An Engine is safe for concurrent use. If its store fails, the engine stops (see Engine.Failed),
-// because a member must never promise or acknowledge anything that it has not stored.
+// because a member must never promise or acknowledge anything that a crash would take back.
 //
 // The Go names in this package may change with every version.
 package engine

@@ -33,6 +33,7 @@ type activation struct {
 	loaded      bool           // the runner has loaded the current state
 	isTimed     bool           // it has an idle timer
 	hasDeleted  bool           // a message has deleted the state, and none has written one since
+	metFloor    bool           // a replica has answered a Probe with CodeBelowFloor
 	pinned      bool           // Executed.Pinned of the last message
 	pages       protocol.Pages // speculative state: includes writes that are not committed yet
 	size        protocol.CopySize

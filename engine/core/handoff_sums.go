@@ -57,12 +57,12 @@ func (s *sums) isKnownEmptyAt(t ring.Token, w replicaCounts) bool {
 	return s.isBuilt
 }
 
-// ofBucket returns the sum of the bucket that has a slot's key, if it is known.
-func (s *sums) ofBucket(key *slot) (_ protocol.Sum, isKnown bool) {
+// ofBucket returns the sum of the bucket of the token t, for the keys of a type, if it is known.
+func (s *sums) ofBucket(t ring.Token, typ string) (_ protocol.Sum, isKnown bool) {
 	if !s.isBuilt {
 		return protocol.Sum{}, false
 	}
-	for _, b := range s.table(s.placement.countsOf(key.id.Type)).overlapping(protocol.TokenRange{First: key.token, Last: key.token}) {
+	for _, b := range s.table(s.placement.countsOf(typ)).overlapping(protocol.TokenRange{First: t, Last: t}) {
 		return b.sum, true
 	}
 	return protocol.Sum{}, true

@@ -236,3 +236,50 @@ func TestCommitBelowFloor(t *testing.T) {
 		}
 	}
 }
+
+func TestSecondReadBelowFloorNeedsOnlyAMajority(t *testing.T) {
+	old := writtenBy("c", 1, 1)
+	for name, copies := range map[string]map[string]protocol.CopyMeta{"old key": {"a": old, "b": old, "c": old}, "no key": nil} {
+		s := newProbeScene(t, copies)
+		s.stable.Cluster = upgrade.HeldPromises
+		s.cores["b"].copies.assumeFloor(protocol.Epoch{Version: 5})
+		s.call(t, "get")
+		s.dead["c"] = true
+		s.step("a", s.now, &Call{ID: 2, Request: protocol.Request{Key: s.key, Method: "get"}, Deadline: s.now + second})
+		s.deliver()
+		if len(s.results) != 2 || s.results[1].Code != protocol.CodeOK {
+			t.Errorf("%s: got %+v while c is silent, want two successes", name, s.results)
+		}
+	}
+}
+
+func TestSlowReplicaThatRefusesBusyKeyCatchesUp(t *testing.T) {
+	for name, refuse := range map[string]func(*copies, protocol.Key){
+		"floor":   func(c *copies, _ protocol.Key) { c.assumeFloor(epochOfA(1000)) },
+		"promise": func(c *copies, k protocol.Key) { c.promise(c.slot(k), epochOfA(1000)) },
+	} {
+		s := newProbeScene(t, nil)
+		s.stable.Cluster = upgrade.HeldPromises
+		s.outcome = func(_ *protocol.Execute, x *protocol.Executed) { x.Changes = []protocol.Change{{Name: "p"}} }
+		s.delay(func(m protocol.Message) protocol.Time {
+			return map[string]protocol.Time{"b": 60 * ms, "c": 20 * ms}[m.From]
+		})
+		deliverLate := s.each
+		s.each = func() {
+			if s.now == second {
+				refuse(s.cores["b"].copies, s.key)
+			}
+			s.step("a", s.now, &Call{ID: uint64(s.now) + 1, Request: protocol.Request{Key: s.key, Method: "put"}, Deadline: s.now + second})
+			deliverLate()
+		}
+		s.run(2*second, map[protocol.Time]*protocol.Placement{0: s.stable})
+		if got, want := s.cores["b"].Explain(s.key).Copy.Stamp, s.cores["c"].Explain(s.key).Copy.Stamp; got != want {
+			t.Errorf("%s: got %s at the slow replica, want %s", name, got, want)
+		}
+		for _, r := range s.results {
+			if r.Code != protocol.CodeOK {
+				t.Errorf("%s: got %s: %s, want no failed call", name, r.Code, r.Text)
+			}
+		}
+	}
+}

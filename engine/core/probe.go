@@ -49,22 +49,25 @@ func (o *owner) mayProbe(a *activation) bool {
 	if a.state == reading && a.stamp != s.stamp {
 		return false // another owner has written
 	}
+	if a.metFloor {
+		return false // each Probe of this stamp would need all replicas; with an epoch, a majority is enough
+	}
 	return o.isProbeFeasible(a, s.stamp)
 }
 
 // isProbeFeasible reports whether all members that a Probe of a stamp needs are up and reachable.
 func (o *owner) isProbeFeasible(a *activation, stamp protocol.Stamp) bool {
 	p := o.cluster.place(a.slot)
-	writer := o.cluster.formerWriter(p, stamp)
+	writer := o.cluster.formerWriter(a, stamp)
 	isWriterReady := writer == "" || o.cluster.isReady(writer)
 	return isWriterReady && o.cluster.quorum(p, a.probeQuorum, o.cluster.isReady)
 }
 
-// formerWriter returns the member that wrote a stamp, if it is no replica at p and may have a later write
-// of its own. Otherwise it returns "". A member that has departed never uses its copies again.
-func (c *cluster) formerWriter(p *location, stamp protocol.Stamp) string {
-	id := stamp.Epoch.Member
-	if slices.Contains(p.base, id) || slices.Contains(p.joint, id) {
+// formerWriter returns the member that wrote a stamp, if it is no replica of the activation's key and may have
+// a later write of its own. Otherwise it returns "". A member that has departed never uses its copies again.
+func (c *cluster) formerWriter(a *activation, stamp protocol.Stamp) string {
+	id, p := stamp.Epoch.Member, c.place(a.slot)
+	if !a.needsAll || slices.Contains(p.base, id) || slices.Contains(p.joint, id) {
 		return ""
 	}
 	if _, isListed := c.placement.Member(id); !isListed || c.peer(id).handedOverAt >= p.fence {
@@ -103,7 +106,7 @@ func (c *copies) awaitProbed(m *protocol.Message, b *protocol.Probe) *slot {
 		return c.await(m, b.Key)
 	}
 	s := &slot{id: b.Key, token: b.Key.Token(), promised: b.Stamp.Epoch, stamp: b.Stamp}
-	sum, isKnown := c.sums.ofBucket(s)
+	sum, isKnown := c.sums.ofBucket(s.token, s.id.Type)
 	// An owner without a sum sends zero, which is also that of an empty bucket.
 	if !isKnown || sum != b.BucketSum || sum.IsZero() && !b.Stamp.IsZero() {
 		return c.await(m, b.Key)
@@ -121,7 +124,8 @@ func (r *replica) probe(m *protocol.Message, s *slot, b *protocol.Probe) {
 	if code == protocol.CodeOK && !isSame || isAnswerable && r.mayHaveLaterWrite(s, b.Stamp) {
 		code = protocol.CodeRefused
 	}
-	if code == protocol.CodeOK && b.Stamp.Epoch.Less(r.copies.floor) && m.Cluster >= upgrade.HeldPromises {
+	mayHaveLostPromise := b.Stamp.Epoch.Less(r.copies.floor) && r.cluster.placement.Cluster >= upgrade.HeldPromises
+	if code == protocol.CodeOK && mayHaveLostPromise {
 		code = protocol.CodeBelowFloor
 	}
 	r.answerProbe(m, s, b, code)
@@ -177,6 +181,7 @@ func (o *owner) probed(a *activation, from string, code protocol.Code) {
 	if code == protocol.CodeBelowFloor {
 		// A lost promise may have been the only sign in this majority that another owner has written.
 		a.needsAll = true
+		a.metFloor = true
 		code = protocol.CodeOK
 	}
 	o.proposer.noteAnswer(a, replicaAnswer{from: from, code: code})

@@ -120,9 +120,8 @@ func (pr *proposer) askRelease(a *activation) {
 func (pr *proposer) startProbe(a *activation) {
 	a.state = probing
 	a.tries = 0
-	p := pr.cluster.place(a.slot)
-	a.version = p.fence
-	a.former = pr.cluster.formerWriter(p, a.stamp)
+	a.version = pr.cluster.place(a.slot).fence
+	a.former = pr.cluster.formerWriter(a, a.stamp)
 	a.confirmedAt = pr.env.now
 	pr.newOp(a)
 	pr.sendProbe(a)
@@ -141,7 +140,7 @@ func (pr *proposer) probeOf(a *activation) *protocol.Probe {
 	b := &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.needsPull(a)}
 	// By the time of a resend, another owner may have changed the local copy.
 	if a.slot.meta() == (protocol.CopyMeta{Promised: a.stamp.Epoch, Stamp: a.stamp}) {
-		b.BucketSum, _ = pr.copies.sums.ofBucket(a.slot)
+		b.BucketSum, _ = pr.copies.sums.ofBucket(a.slot.token, a.slot.id.Type)
 	}
 	return b
 }

@@ -209,6 +209,9 @@ func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 		o.probed(a, from, b.Code)
 		return
 	}
+	if a == nil && (b.Code == protocol.CodeRefused || b.Code == protocol.CodeBelowFloor) {
+		o.refusedEarlierRound(b)
+	}
 	if a == nil || a.state != active {
 		// An answer counts only for the round and the replica sets that it was requested for.
 		return
@@ -254,7 +257,17 @@ func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 	}
 }
 
-// endBelowFloor ends an activation because a replica refuses its epoch for all keys (CodeBelowFloor).
+// refusedEarlierRound ends the activation whose epoch a replica refuses. A slow replica of a busy key answers
+// only earlier rounds, and would never get the key's writes again.
+func (o *owner) refusedEarlierRound(b *protocol.Accepted) {
+	o.env.observe(b.Promised)
+	o.renew(o.activationOf(b.Key))
+	if a := o.activationOf(b.Key); a != nil && a.state == active && a.epoch.Less(b.Promised) {
+		o.windDown(a, "fenced")
+	}
+}
+
+// endBelowFloor ends an activation because a replica may have promised a higher epoch (CodeBelowFloor).
 // The round in flight continues if the other replicas may form a quorum. The next activation gets an
 // epoch high enough for the replica to accept.
 func (o *owner) endBelowFloor(a *activation, from string) {

@@ -58,7 +58,7 @@ type StoredCopy struct {
 type Put struct {
 	Key   Key
 	Shard int
-	Seq   uint64 // counts the Puts of a shard in this process, from 1; 0 for a mark (see MarkOf)
+	Seq   uint64 // counts the Puts of a shard in this process, from 1; 0 in a spool
 	Meta  CopyMeta
 
 	// If Full is set, Pages are all pages of the copy. Otherwise they are the changed ones. Full is
