@@ -107,8 +107,13 @@ func runRound(c *client.Client, n int, received <-chan int) {
 	check("sign up", err)
 	entry, err := byMail.Get(ctx, c, "mail "+key)
 	want("user of a mail address", entry.Key, key, err)
-	_, err = signUp.Ask(ctx, c, key, user{Mail: "mail 1"})
-	want("is a duplicate", errors.Is(err, rpc.ErrDuplicate), n > 1, nil)
+	// Before 0.7.0, a member gave up if the key with the value did not answer within half a second.
+	for err = rpc.ErrUnavailable; errors.Is(err, rpc.ErrUnavailable) && ctx.Err() == nil; {
+		_, err = signUp.Ask(ctx, c, key, user{Mail: "mail 1"})
+	}
+	if errors.Is(err, rpc.ErrDuplicate) != (n > 1) {
+		log.Fatalf("sign up with the mail address of round 1: got %v in round %d", err, n)
+	}
 
 	check("start an order", orders.Start(ctx, c, key, orderFails(n)))
 
