@@ -46,7 +46,7 @@ func openConsole(t *testing.T, answers map[string]func() string) *browser {
 // overview returns the overview of a cluster with one standby, and the given change.
 func overview(change string) string {
 	return fmt.Sprintf(`{"health": {}, "right": "operate", "status": {"cluster_id": "x", "ring": []},
-		"ownership": {"members": [], "owners": []}, "hot": [], "late": [], "events": [],
+		"ownership": {"members": [], "owners": []}, "usage": {"members": []}, "hot": [], "late": [], "events": [],
 		"members": [{"id": "d", "state": "standby", "reachable": true, "copies": 0}],
 		"at": "2027-01-01T00:00:20Z", "workflows": [], "load": [], "change": %s}`, change)
 }
