@@ -14,6 +14,7 @@
 //	cluster      placing.go, placement.go     placements, connections, and each key's replica sets
 //	copies       copies.go, cache.go          what this member stores and has promised
 //	             held.go                      promises that are only in memory
+//	             known.go                     copies that need no read, because the owner has the same
 //	parked       parked.go                    messages that wait for a newer placement
 //	handover     handoff_offer.go             offers copies to the members that should hold them
 //	receiver     handoff_pull.go              pulls copies from other members

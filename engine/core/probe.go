@@ -97,23 +97,6 @@ func (o *operation) probeQuorum(replicas int) int {
 	return W(replicas)
 }
 
-// awaitProbed is like await, but the result may lack the pages, and must not be modified. If the key's
-// bucket has the same sum as at the owner, the copy has the owner's stamp and promise. So only the owner
-// reads its disk.
-func (c *copies) awaitProbed(m *protocol.Message, b *protocol.Probe) *slot {
-	// The sums show neither a held promise, nor an activation, nor that a change is unwritten. Each pins its slot.
-	if c.cached(b.Key) != nil {
-		return c.await(m, b.Key)
-	}
-	s := &slot{id: b.Key, token: b.Key.Token(), promised: b.Stamp.Epoch, stamp: b.Stamp}
-	sum, isKnown := c.sums.ofBucket(s.token, s.id.Type)
-	// An owner without a sum sends zero, which is also that of an empty bucket.
-	if !isKnown || sum != b.BucketSum || sum.IsZero() && !b.Stamp.IsZero() {
-		return c.await(m, b.Key)
-	}
-	return s
-}
-
 // probe tells an owner whether this member's copy has a stamp. It stores nothing.
 func (r *replica) probe(m *protocol.Message, s *slot, b *protocol.Probe) {
 	code := r.admit(m, s)

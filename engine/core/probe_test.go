@@ -140,7 +140,7 @@ func TestKeyThatIsOnlyReadIsNeverWritten(t *testing.T) {
 	}
 }
 
-func TestReplicaAnswersProbeFromItsSums(t *testing.T) {
+func TestReplicaWithEqualSumReadsNoCopy(t *testing.T) {
 	type copies = map[string]protocol.CopyMeta
 	old := writtenBy("c", 1, 1)
 	promised := old
@@ -157,18 +157,20 @@ func TestReplicaAnswersProbeFromItsSums(t *testing.T) {
 		{"missed key", copies{"a": old, "c": old}, true},
 		{"key that the owner has missed", copies{"b": old, "c": old}, true},
 	} {
-		s := newProbeScene(t, c.copies)
-		s.stable.Cluster = upgrade.ProbeSums
-		loads, on := 0, s.on
-		s.on = func(id string, x Effect) {
-			if _, isLoad := x.(*Load); isLoad && id == "b" {
-				loads++
+		for _, method := range []string{"get", "put"} {
+			s := newProbeScene(t, c.copies)
+			s.stable.Cluster = upgrade.BucketSums
+			loads, on := 0, s.on
+			s.on = func(id string, x Effect) {
+				if _, isLoad := x.(*Load); isLoad && id == "b" {
+					loads++
+				}
+				on(id, x)
 			}
-			on(id, x)
-		}
-		s.call(t, "get")
-		if (loads > 0) != c.wantReads || (s.writes > 0) != c.wantReads {
-			t.Errorf("%s: got %d reads at b and %d writes, want some of each: %t", c.name, loads, s.writes, c.wantReads)
+			s.call(t, method)
+			if (loads > 0) != c.wantReads || method == "get" && (s.writes > 0) != c.wantReads {
+				t.Errorf("%s, %s: got %d reads at b and %d writes, want some: %t", c.name, method, loads, s.writes, c.wantReads)
+			}
 		}
 	}
 }

@@ -137,12 +137,9 @@ func (pr *proposer) sendProbe(a *activation) {
 }
 
 func (pr *proposer) probeOf(a *activation) *protocol.Probe {
-	b := &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.needsPull(a)}
-	// By the time of a resend, another owner may have changed the local copy.
-	if a.slot.meta() == (protocol.CopyMeta{Promised: a.stamp.Epoch, Stamp: a.stamp}) {
-		b.BucketSum, _ = pr.copies.sums.ofBucket(a.slot.token, a.slot.id.Type)
+	return &protocol.Probe{
+		Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.needsPull(a), BucketSum: pr.copies.sumOfBucket(a.slot, a.stamp),
 	}
-	return b
 }
 
 func (pr *proposer) newEpoch() protocol.Epoch {
@@ -168,7 +165,9 @@ func (pr *proposer) startPrepare(a *activation) {
 }
 
 func (pr *proposer) prepareOf(a *activation) *protocol.Prepare {
-	return &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have, IsRepeat: pr.startsWithLearner(a)}
+	b := &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have, IsRepeat: pr.startsWithLearner(a)}
+	pr.copies.lend(a.slot, b)
+	return b
 }
 
 // repeatPrepare asks the replicas that have not promised yet again.

@@ -37,7 +37,7 @@ func (c *Core) receive(m *protocol.Message) {
 	// space on a full disk is ignored, which is safe because any message may be lost.
 	switch b := m.Body.(type) {
 	case *protocol.Prepare:
-		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToPromise(s, m.From) {
+		if s := c.copies.awaitPrepared(m, b); s != nil && c.replica.hasSpaceToPromise(s, m.From) {
 			c.replica.prepare(m, s, b)
 		}
 	case *protocol.Promise:

@@ -112,6 +112,9 @@ type Prepare struct {
 	Have  Stamp
 	// IsRepeat is true in a resend. A member that has not filled the key then pulls it ahead of its range.
 	IsRepeat bool
+	// BucketSum is as in a Probe, for the stamp Have. Unless it is zero, Pages are all pages of that copy.
+	BucketSum Sum
+	Pages     []Page
 }
 
 // Promise is a replica's answer to a request to promise an epoch (Prepare). It includes the

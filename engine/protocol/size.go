@@ -139,6 +139,8 @@ func PageDataOf(b Body) (n int) {
 	switch b := b.(type) {
 	case *Accept:
 		return PageData(b.Pages)
+	case *Prepare:
+		return PageData(b.Pages)
 	case *Promise:
 		return PageData(b.Pages)
 	case *RangesCopied:

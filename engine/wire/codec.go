@@ -203,6 +203,10 @@ func (c *coder) body(b protocol.Body) {
 		c.epoch(&b.Epoch)
 		c.stamp(&b.Have)
 		c.flag(&b.IsRepeat)
+		if c.cluster >= upgrade.BucketSums {
+			c.sum(&b.BucketSum)
+			c.pages(&b.Pages, &b.Have, nil)
+		}
 	case *protocol.Promise:
 		c.u64(&b.Op)
 		c.key(&b.Key)
@@ -237,7 +241,7 @@ func (c *coder) body(b protocol.Body) {
 		c.key(&b.Key)
 		c.stamp(&b.Stamp)
 		c.flag(&b.IsRepeat)
-		if c.cluster >= upgrade.ProbeSums {
+		if c.cluster >= upgrade.BucketSums {
 			c.sum(&b.BucketSum)
 		}
 	case *protocol.Confirmed:

@@ -59,7 +59,7 @@ func samples() []protocol.Message {
 			Pass: true, Deadline: 2_000_000},
 		&protocol.Answer{ID: 3, Result: protocol.Result{Code: protocol.CodeApp, AppCode: 4, Text: "no",
 			Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, HasSideEffects: true}},
-		&protocol.Prepare{Op: 1, Key: k, Epoch: e, Have: old, IsRepeat: true},
+		&protocol.Prepare{Op: 1, Key: k, Epoch: e, Have: old, IsRepeat: true, BucketSum: protocol.Sum{3, 4}, Pages: pages},
 		&protocol.Promise{Op: 1, Key: k, Code: protocol.CodeOK, Promised: e, Stamp: st, Pages: pages},
 		&protocol.Accept{Op: 1, Key: k, Stamp: st, Prev: old, Full: true, Pages: pages, Removed: []string{"c"}},
 		&protocol.Accepted{Op: 1, Key: k, Code: protocol.CodeNeedFull, Promised: e, Debt: 9},

@@ -158,6 +158,6 @@ const Steering = 5
 // An older binary would ignore the ceiling after a crash.
 const HeldPromises = 5
 
-// ProbeSums is the cluster version from which a Probe has the sum of its key's bucket. An older member could not
-// decode it.
-const ProbeSums = 5
+// BucketSums is the cluster version from which a Probe and a Prepare have the sum of their key's bucket. An older
+// member could not decode them.
+const BucketSums = 5
