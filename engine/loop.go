@@ -13,8 +13,7 @@ import (
 
 // loop is the worker's goroutine. It processes ticks and all inputs that are not stepped inline.
 func (w *worker) loop() {
-	tick := time.NewTicker(tickEvery)
-	defer tick.Stop()
+	defer w.ticker.Stop()
 	for {
 		var tickedAt time.Time
 		select {
@@ -24,7 +23,7 @@ func (w *worker) loop() {
 			runtime.Gosched()
 			w.in.clearWake()
 		case <-w.transfers.timer.C:
-		case tickedAt = <-tick.C:
+		case tickedAt = <-w.ticker.C:
 		case <-w.ctx.Done():
 			return
 		}
@@ -58,7 +57,21 @@ func (w *worker) round(tickedAt time.Time) {
 	if ticked || !w.commits.mayDefer(&w.durable) {
 		w.commit()
 	}
+	if ticked && !w.isIdle && w.areCoresIdle() {
+		w.isIdle = true
+		w.ticker.Reset(time.Duration(core.IdleTickInterval))
+	}
 	w.rounds.Add(1)
+}
+
+// areCoresIdle reports whether all cores of this worker do with fewer ticks. The caller holds w.lock.
+func (w *worker) areCoresIdle() bool {
+	for shard, c := range w.cores {
+		if w.shards>>shard&1 != 0 && !c.IsIdle() {
+			return false
+		}
+	}
+	return true
 }
 
 // commit hands the worker's records to the committer, when that has capacity. The caller holds w.lock.
@@ -194,6 +207,10 @@ func (w *worker) step(shard int, in core.Input) {
 	}
 	w.out = w.cores[shard].Step(now, in, w.out[:0])
 	w.outDone = 0
+	if w.isIdle && !w.cores[shard].IsIdle() {
+		w.isIdle = false
+		w.ticker.Reset(tickEvery)
+	}
 }
 
 // overdue returns a bit mask of this worker's shards that have work that should not wait for the

@@ -297,3 +297,22 @@ func TestQueuedCallsRunInTurn(t *testing.T) {
 		}
 	})
 }
+
+func TestIdleWorkerTicksRarely(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		e := startProbe(t, func(string) error { return nil }, oneWorker)
+		roundsInASecond := func() uint64 {
+			before := e.workers[0].rounds.Load()
+			time.Sleep(time.Second)
+			return e.workers[0].rounds.Load() - before
+		}
+		for range 2 {
+			mustAsk(t, e, probe("wake"))
+			busy := roundsInASecond()
+			time.Sleep(time.Minute)
+			if idle := roundsInASecond(); busy < 99 || idle > 11 {
+				t.Errorf("got %d rounds in a second after a call and %d a minute later, want 100 and 10", busy, idle)
+			}
+		}
+	})
+}

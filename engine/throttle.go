@@ -10,8 +10,9 @@ const (
 	// encoding, the WAL, compactions and garbage collection. In a shrink, it was 4 to 6 µs.
 	timePerCost = 6 * time.Microsecond
 
-	// lateTick is the delay of a tick that shows a busy machine. On an idle one, timers are up to 1 ms late.
-	lateTick = 2 * time.Millisecond
+	// lateTick is the delay of a tick that shows a busy machine. On an idle one, timers are up to 1 ms late, or
+	// 2 ms with the timer slack of the agent.
+	lateTick = 2500 * time.Microsecond
 	// With these factors for a late and a punctual tick, transfers settle where a sixth of the ticks are late.
 	slowdownRise, slowdownFall = 1.5, 0.92
 	maxSlowdown                = 10

@@ -3,6 +3,7 @@ package engine
 import (
 	"runtime"
 	"sync/atomic"
+	"time"
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
@@ -21,8 +22,10 @@ type worker struct {
 	rounds    atomic.Uint64 // iterations of the loop, for the watchdog (Config.Watch)
 	lock      syncx.Mutex   // held while a core is stepped; only the loop and Close wait for it, others use TryLock
 	alone     bool          // guarded by lock: a single input is being processed, see stepInline
-	sends     outbox        // guarded by lock: messages to other members
-	durable   durable       // guarded by lock: effects for the committer
+	ticker    *time.Ticker
+	isIdle    bool    // guarded by lock: ticker has the interval of idle cores
+	sends     outbox  // guarded by lock: messages to other members
+	durable   durable // guarded by lock: effects for the committer
 	unfinished
 	executed func(*protocol.Executed) // returns an outcome to its core; made once, to save allocations
 }
@@ -45,7 +48,7 @@ func workersFor(processors int) int { return max(processors/2, 1) }
 
 // newWorker returns worker i of n. Every n-th shard belongs to it.
 func newWorker(e *Engine, i, n int) *worker {
-	w := &worker{Engine: e}
+	w := &worker{Engine: e, ticker: time.NewTicker(tickEvery)}
 	for shard := i; shard < protocol.Shards; shard += n {
 		w.shards |= 1 << shard
 	}

@@ -95,8 +95,8 @@ func TestTimerRunsOnlyWithTraffic(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		var tr wakeup
 		for range 2 {
-			for i := range 10 {
-				if got := tr.allowRawRead(); got != (i > 0) {
+			for i := range readsPerTimer + 10 {
+				if got := tr.allowRawRead(); got != (i >= readsPerTimer) {
 					t.Errorf("at read %d, the timer is running: %v", i, got)
 				}
 				time.Sleep(timeSlice - 1)

@@ -12,7 +12,10 @@ import (
 // sleeps until the next timer or the next ordinary system call. So a socket may use raw system
 // calls only while a timer is about to fire. Otherwise the goroutine that handles the data could
 // starve the others.
-type wakeup struct{ state atomic.Int32 }
+type wakeup struct {
+	state    atomic.Int32
+	ordinary atomic.Uint32 // counts the reads without a timer
+}
 
 // States of the timer that keeps the Go runtime preempting goroutines while sockets are read.
 const (
@@ -24,11 +27,19 @@ const (
 // timeSlice is how long the Go scheduler lets a goroutine run before it preempts it.
 const timeSlice = 10 * time.Millisecond
 
+// readsPerTimer is how many ordinary reads start the timer. For the heartbeats of an idle member, it would
+// cost more than it saves: a tenth of the row million/idle.
+const readsPerTimer = 32
+
 // allowRawRead reports whether a socket read may use a raw system call, which is safe only if the
 // wakeup timer is already pending. It records the read, and starts the timer if necessary.
 func (t *wakeup) allowRawRead() bool {
-	if t.state.Load() == wasRead { // the usual case needs no write to shared memory
+	state := t.state.Load()
+	if state == wasRead { // the usual case needs no write to shared memory
 		return true
+	}
+	if state == noTimer && t.ordinary.Add(1)%readsPerTimer != 0 {
+		return false
 	}
 	if previous := t.state.Swap(wasRead); previous != noTimer {
 		return true

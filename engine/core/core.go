@@ -26,6 +26,8 @@ type Core struct {
 	sweep       *sweep
 	tombstoneGC *tombstoneGC
 	scrub       *scrub
+
+	workedAt protocol.Time // see IsIdle
 }
 
 // NewShards returns the Cores of a member, one for each shard of the keys. They read their copies
@@ -55,7 +57,7 @@ func NewShards(cfg Config, shards int, now protocol.Time, storage protocol.Stora
 // newCore creates the Core of one shard, and wires its components (roles) to each other.
 func newCore(e *env, store *copies) *Core {
 	view := newCluster(e)
-	c := &Core{env: e, cluster: view, copies: store}
+	c := &Core{env: e, cluster: view, copies: store, workedAt: e.now}
 	c.parked = &parked{env: e, cluster: view}
 	c.handover = newHandover(e, view, store)
 	c.receiver = newReceiver(e, view, store, c.handover)
@@ -98,6 +100,7 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 	}
 	c.env.now = max(c.env.now, now)
 	c.copies.noteWritten()
+	cost := c.env.cost
 	c.env.given = len(out)
 	c.env.saves = nil
 	if len(c.env.out) > 0 { // see keepPersists
@@ -167,6 +170,7 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 	c.router.followRedirects()
 	c.shrinkCache(evictionsPerStep)
 	c.receiveOwn()
+	c.noteWork(in, cost)
 	out = c.env.out
 	c.env.out = nil
 	if c.env.fatal != nil {

@@ -62,6 +62,7 @@
 //	load, scan                                  reading copies from the store
 //	activation, work, review, starts            an activation, and how it follows a new placement
 //	cancel, due, delivery                       canceled calls, wake-ups, and limits of durable messages
+//	idle                                        when fewer ticks are enough
 //	list, queue, timers                         containers
 //	simulator                                   accessors for the simulator
 //
@@ -69,7 +70,7 @@
 //   - carry out effects in order
 //   - make the content of a Persist durable before any later Send or Report that is not Early
 //   - answer every Execute with exactly one Executed, and every Load with exactly one Loaded
-//   - send a Tick at least every 20 ms, some of them with Busy false
+//   - send a Tick at least every 20 ms unless the Core is idle, some of them with Busy false
 //
 // Comments use the notation of the protocol. S is a key's replica set on the base ring, and S' its
 // replica set on the next ring. W(S) is a majority of S. R(S) is the smallest number of members of
