@@ -10,6 +10,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/syncx"
 )
 
 // maxInlineCalls is the maximum number of pending calls at which a new caller steps the core inline.
@@ -219,11 +220,9 @@ const expiryScanInterval = 50 * time.Millisecond
 // rest of the call.
 func (e *Engine) watch() {
 	gaveUp := protocol.Result{Code: protocol.CodeUnknownOutcome, Text: "the caller gave up: its context ended before the answer came"}
-	tick := time.NewTicker(expiryScanInterval)
-	defer tick.Stop()
 	for {
 		select {
-		case <-tick.C:
+		case <-time.After(syncx.UntilNext(expiryScanInterval)):
 			for _, w := range e.workers {
 				for id, x := range w.calls.takeExpired(e.Now().Add(-2 * tickEvery)) {
 					e.give(&core.Abandon{ID: id, Shard: x.shard}) // first, so that a retry finds its place free

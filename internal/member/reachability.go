@@ -84,7 +84,7 @@ const storeCheckInterval = 100 * time.Millisecond
 // watchStore tells the other members while this member's disk is full, and the engine while compactions
 // are behind. It has its own goroutine, because a file system that hangs must not stop the failure detector.
 func (r *reachability) watchStore() {
-	for throttled := false; r.Durable && syncx.Sleep(r.ctx, storeCheckInterval); {
+	for throttled := false; r.Durable && syncx.Sleep(r.ctx, syncx.UntilNext(storeCheckInterval)); {
 		if r.isOpen() && r.Store.Usage().IsBehind != throttled {
 			throttled = !throttled
 			r.Engine.Throttle(throttled)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"chainmail/internal/detector"
+	"chainmail/internal/syncx"
 )
 
 // A member whose disk hangs cannot serve, but it still answers heartbeats and so looks alive. The
@@ -50,8 +51,6 @@ type supervisor struct {
 
 func (g *supervisor) run() {
 	var s stalls
-	tick := time.NewTicker(stallCheckInterval)
-	defer tick.Stop()
 	for {
 		select {
 		case <-g.Engine.Failed():
@@ -60,7 +59,7 @@ func (g *supervisor) run() {
 		case <-g.Coordinator.Failed():
 			g.fail(g.Coordinator.Err()) // a wrong placement sends calls and copies to the wrong members
 			return
-		case <-tick.C:
+		case <-time.After(syncx.UntilNext(stallCheckInterval)):
 			if g.Durable && g.Store.Err() != nil {
 				g.Engine.Fail(g.Store.Err())
 			}

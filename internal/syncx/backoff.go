@@ -26,3 +26,9 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 		return false
 	}
 }
+
+// UntilNext returns the time to the next multiple of an interval on the clock. Loops that poll at such times
+// wake the process together. Each separate wakeup in 100 ms costs a tenth of the row million/idle.
+func UntilNext(interval time.Duration) time.Duration {
+	return interval - time.Duration(time.Now().UnixNano())%interval
+}

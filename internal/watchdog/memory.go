@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"chainmail/internal/syncx"
 )
 
 // Level is the degree of memory pressure, which determines what work a member refuses. Each level
@@ -101,14 +103,7 @@ func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 			return Usage{Used: used, Limit: limit, Collections: uint64(g.seen + 1)}
 		}
 	}
-	tick := time.NewTicker(sampleInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for syncx.Sleep(ctx, syncx.UntilNext(sampleInterval)) {
 		// enforce lowers the runtime's limit by the memory outside the Go runtime. Add that back, so that
 		// the usage covers the whole process.
 		outside := g.Process.enforce()
