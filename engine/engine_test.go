@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,22 +38,30 @@ func placement(ids ...string) *protocol.Placement {
 // memory is a store in memory whose writes may be slow or fail.
 type memory struct {
 	*store.Store
-	slow time.Duration
-	mu   sync.Mutex
-	fail error
+	backend *store.Memory
+	slow    time.Duration
+	records atomic.Int64 // counts the Puts
+	mu      sync.Mutex
+	fail    error
 }
 
 func newMemory(slow time.Duration) *memory {
-	s, _, err := store.Open(context.Background(), store.NewMemory(), store.Owner{}, protocol.Shards)
+	return (&memory{backend: store.NewMemory(), slow: slow}).reopen()
+}
+
+// reopen returns the store that the next process would have.
+func (s *memory) reopen() *memory {
+	opened, _, err := store.Open(context.Background(), s.backend, store.Owner{}, protocol.Shards)
 	if err != nil {
 		panic(err)
 	}
-	return &memory{Store: s, slow: slow}
+	return &memory{Store: opened, backend: s.backend, slow: s.slow}
 }
 
 // Begin changes nothing until finish, so that the store has only what is durable.
 func (s *memory) Begin(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) (func() error, error) {
 	puts = slices.Clone(puts)
+	s.records.Add(int64(len(puts)))
 	return func() error {
 		if s.slow > 0 {
 			<-time.After(s.slow)

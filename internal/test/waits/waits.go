@@ -56,6 +56,7 @@ type Event struct {
 	change     func(c *chainmailtest.Cluster, subject int) // nil unless members change
 	steer      func(ctx context.Context, n *chainmail.Node, subject string) error
 	isOfLeader bool // its subject leads Raft
+	isCrash    bool // its subject is killed before; the failover is not part of the event
 }
 
 // Events are all events. Among five members, a replacement is one step.
@@ -70,6 +71,7 @@ var Events = []Event{
 	{Name: "weight", Members: 5, steer: raiseAndLowerWeight},
 	{Name: "restart", Members: 3, Away: 200 * ms},
 	{Name: "restart-late", Members: 3, Away: 1500 * ms}, // it is marked down meanwhile
+	{Name: "restart-crashed", Members: 3, Away: 1500 * ms, isCrash: true},
 	restartLeader,
 }
 
@@ -124,8 +126,10 @@ func (e Event) run(t chainmailtest.TB, c *chainmailtest.Cluster, subject int) {
 		e.change(c, subject)
 		return
 	}
-	c.Stop(subject)
-	time.Sleep(e.Away)
+	if !e.isCrash {
+		c.Stop(subject)
+		time.Sleep(e.Away)
+	}
 	c.Restart(subject)
 	c.Settle()
 }
@@ -177,11 +181,16 @@ func Measure(t chainmailtest.TB, s Setting, e Event, seed uint64) Result {
 	time.Sleep(500*ms + offset) // until the hot keys are active
 	began := time.Now()
 	time.Sleep(time.Second)
+	ended := time.Now()
+	if e.isCrash {
+		c.Kill(subject)
+		time.Sleep(e.Away)
+	}
 	eventBegan := time.Now()
 	e.run(t, c, subject)
 	time.Sleep(100 * ms)
 	calls := stop()
-	return newResult(s, e, summarize(calls, began, eventBegan), summarize(calls, eventBegan, time.Now()))
+	return newResult(s, e, summarize(calls, began, ended), summarize(calls, eventBegan, time.Now()))
 }
 
 // Summary describes the calls that have begun in some period.
