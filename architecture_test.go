@@ -37,8 +37,9 @@ const (
 // layers orders the packages of the product from the bottom up. A package imports only packages of earlier
 // rows, so each of them can be read and tested without those after it.
 var layers = []layer{
+	{packages: "internal/syncx"},
 	{packages: "internal/binenc internal/budget internal/descriptors internal/detector internal/logging internal/dns internal/plural " +
-		"internal/batch internal/errorx internal/msgpack internal/syncx internal/textio internal/watchdog rpc server/internal/escape"},
+		"internal/batch internal/errorx internal/msgpack internal/textio internal/watchdog rpc server/internal/escape"},
 	{packages: "internal/localuser internal/peer internal/machine internal/raw"},
 	{packages: "ring", without: "* net", why: "the ring is pure, and knows nobody"},
 	{packages: "transport", without: "rpc ring internal/peer " + raftAndStores, why: "it moves bytes"},

@@ -118,12 +118,13 @@ func startPart(ctx context.Context, part string, o options) (c *child, stop func
 	}
 	c, err = start(args...)
 	if err != nil {
+		os.RemoveAll(temporary)
 		return nil, nil, err
 	}
-	spare := context.AfterFunc(ctx, func() { c.cmd.Process.Kill() })
+	cancelKill := context.AfterFunc(ctx, func() { c.cmd.Process.Kill() })
 	return c, func() error {
 		defer os.RemoveAll(temporary)
-		defer spare()
+		defer cancelKill()
 		return c.stop()
 	}, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/syncx"
 )
 
 // loop is the worker's goroutine. It processes ticks and all inputs that are not stepped inline.
@@ -57,14 +58,14 @@ func (w *worker) round(tickedAt time.Time) {
 	if ticked || !w.commits.mayDefer(&w.durable) {
 		w.commit()
 	}
-	if ticked && !w.isIdle && w.areCoresIdle() {
+	if ticked && w.areCoresIdle() {
 		w.isIdle = true
-		w.ticker.Reset(time.Duration(core.IdleTickInterval))
+		w.ticker.Reset(syncx.UntilNext(time.Duration(core.IdleTickInterval)))
 	}
 	w.rounds.Add(1)
 }
 
-// areCoresIdle reports whether all cores of this worker do with fewer ticks. The caller holds w.lock.
+// areCoresIdle reports whether all cores of this worker need fewer ticks. The caller holds w.lock.
 func (w *worker) areCoresIdle() bool {
 	for shard, c := range w.cores {
 		if w.shards>>shard&1 != 0 && !c.IsIdle() {

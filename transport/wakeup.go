@@ -27,8 +27,8 @@ const (
 // timeSlice is how long the Go scheduler lets a goroutine run before it preempts it.
 const timeSlice = 10 * time.Millisecond
 
-// readsPerTimer is how many ordinary reads start the timer. For the heartbeats of an idle member, it would
-// cost more than it saves: a tenth of the row million/idle.
+// readsPerTimer is how many ordinary reads start the timer. A timer for each heartbeat would cost
+// a tenth of the row million/idle.
 const readsPerTimer = 32
 
 // allowRawRead reports whether a socket read may use a raw system call, which is safe only if the

@@ -98,6 +98,11 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 		// A member that cannot trust its copies must not answer anybody.
 		return c.stop(out)
 	}
+	if c.IsIdle() {
+		// No tick was due, so the pause is no sign of an overloaded machine.
+		c.owner.admission.ticked = now
+		c.owner.starts.ticked = now
+	}
 	c.env.now = max(c.env.now, now)
 	c.copies.noteWritten()
 	cost := c.env.cost

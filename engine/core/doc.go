@@ -70,7 +70,7 @@
 //   - carry out effects in order
 //   - make the content of a Persist durable before any later Send or Report that is not Early
 //   - answer every Execute with exactly one Executed, and every Load with exactly one Loaded
-//   - send a Tick at least every 20 ms unless the Core is idle, some of them with Busy false
+//   - send a Tick at least every 20 ms, or IdleTickInterval if the Core is idle; some with Busy false
 //
 // Comments use the notation of the protocol. S is a key's replica set on the base ring, and S' its
 // replica set on the next ring. W(S) is a majority of S. R(S) is the smallest number of members of

@@ -57,6 +57,7 @@ func (w *sweep) scanDue() {
 	}
 	w.copies.scan(protocol.ByDueTime, protocol.Position{At: w.due.to + 1}, now+uint64(dueInterval), func(e *protocol.Entry) bool {
 		w.due.again = w.env.now + protocol.Time(max(e.At, now)-now)
+		w.env.timers.set(w.due.again, timer{kind: timerDue}) // it wakes no key, but an idle Core would tick late
 		return false
 	})
 }

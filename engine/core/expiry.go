@@ -107,7 +107,9 @@ func (x *expiry) tryDelete(k protocol.Key) bool {
 	s.isExpiring = true
 	x.byOp[d.op] = d
 	x.order.push(d)
-	x.send(d, &protocol.Prepare{Op: d.op, Key: k, Epoch: d.epoch, Have: d.expired})
+	b := &protocol.Prepare{Op: d.op, Key: k, Epoch: d.epoch, Have: d.expired}
+	x.copies.attachCopy(s, b)
+	x.send(d, b)
 	return true
 }
 

@@ -2,7 +2,7 @@ package core
 
 import "chainmail/engine/protocol"
 
-// Most of the processor time of an idle member goes into waking up for ticks. So an idle Core does with
+// Most of the processor time of an idle member goes into waking up for ticks. So an idle Core needs
 // fewer, which saves a quarter of the row million/idle.
 const (
 	// IdleTickInterval is how long a Core may go without a Tick while IsIdle reports true.
@@ -26,8 +26,11 @@ func (c *Core) noteWork(in Input, costBefore int) {
 
 // IsIdle reports whether the next Tick may wait for IdleTickInterval. Any Step may change that.
 func (c *Core) IsIdle() bool {
+	if c.env.now-c.workedAt <= idleDelay {
+		return false
+	}
 	isReviewing := c.owner.order.cursor != nil || c.callers.order.cursor != nil
-	return c.env.now-c.workedAt > idleDelay && !isReviewing && !c.env.timers.firesBy(c.env.now+IdleTickInterval)
+	return !isReviewing && !c.env.timers.firesBy(c.env.now+IdleTickInterval)
 }
 
 // firesBy reports whether a timer is set for the given time, or an earlier one.

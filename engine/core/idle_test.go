@@ -1,6 +1,7 @@
 package core
 
 import (
+	"encoding/binary"
 	"testing"
 
 	"chainmail/engine/protocol"
@@ -31,5 +32,36 @@ func TestCoreIsIdleOnlyWithoutWork(t *testing.T) {
 		if work(s); s.IsIdle() {
 			t.Errorf("got an idle Core after %s", name)
 		}
+	}
+}
+
+func TestIdleTicksAreNoSignOfOverload(t *testing.T) {
+	s := stableSolo(t, "a")
+	s.pass(2 * idleDelay)
+	for range 50 {
+		s.scene.now += IdleTickInterval
+		s.step(&Tick{})
+	}
+	s.scene.now += IdleTickInterval - ms
+	s.ask("put")
+	s.pass(20 * ms)
+	if limit, starts := s.owner.admission.limit.Load(), s.owner.starts; limit != 0 || starts.allowed != starts.maximum {
+		t.Errorf("got a limit of %d calls and %d starts, want none and %d", limit, starts.allowed, starts.maximum)
+	}
+}
+
+func TestCoreIsNotIdleBeforeAKeyIsDue(t *testing.T) {
+	const due = 10*second + 230*ms
+	s := stableSolo(t, "a")
+	c := stored(s.key, metaOfB(5, 1))
+	data := binary.BigEndian.AppendUint64(nil, uint64(due))
+	c.Pages = []protocol.Page{{Name: protocol.DuePage, Stamp: c.Meta.Stamp, Sum: protocol.PageSum(protocol.DuePage, data), Data: data}}
+	s.hold(c)
+	for s.scene.now < due && len(take[*protocol.Prepare](s)) == 0 {
+		s.scene.now += map[bool]protocol.Time{true: IdleTickInterval, false: 10 * ms}[s.IsIdle()]
+		s.step(&Tick{Wall: uint64(s.scene.now)})
+	}
+	if s.scene.now != due {
+		t.Errorf("got a tick %d ms after the key was due, want one in time", (s.scene.now-due)/ms)
 	}
 }

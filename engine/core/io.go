@@ -46,8 +46,8 @@ type Loaded struct {
 	Err  error
 }
 
-// Tick drives timers and background work. The caller must send one at least every 20 ms, unless
-// Core.IsIdle. More are harmless.
+// Tick drives timers and background work. The caller must send one at least every 20 ms, or
+// every IdleTickInterval while Core.IsIdle. More are harmless.
 type Tick struct {
 	// Busy reports that the member is serving calls, which take priority over background work. The
 	// Core then does nothing for sums, fills, handovers, repairs or the collection of tombstones. The

@@ -65,6 +65,7 @@ func (o *owner) isProbeFeasible(a *activation, stamp protocol.Stamp) bool {
 
 // formerWriter returns the member that wrote a stamp, if it is no replica of the activation's key and may have
 // a later write of its own. Otherwise it returns "". A member that has departed never uses its copies again.
+// Without needsAll, the writer is this process, or has denied a later write already.
 func (c *cluster) formerWriter(a *activation, stamp protocol.Stamp) string {
 	id, p := stamp.Epoch.Member, c.place(a.slot)
 	if !a.needsAll || slices.Contains(p.base, id) || slices.Contains(p.joint, id) {

@@ -260,3 +260,19 @@ func TestExplainNamesReplicasOnlyAfterAResend(t *testing.T) {
 	}
 	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: s.stable})
 }
+
+func TestPrepareBringsOnlyASmallState(t *testing.T) {
+	for name, pages := range map[string][]protocol.Page{
+		"small state": stored(protocol.Key{}, metaOfB(5, 1)).Pages,
+		"large state": largeCopies(1, protocol.MaxInlineBytes+1).Copies[0].Pages,
+		"tombstone":   nil,
+	} {
+		s := stableSolo(t, "a")
+		s.hold(protocol.StoredCopy{Key: s.key, Meta: metaOfB(5, 1), Pages: pages})
+		s.ask("put")
+		b := last[*protocol.Prepare](s)
+		if want := name == "small state"; !b.BucketSum.IsZero() != want || (len(b.Pages) > 0) != want {
+			t.Errorf("%s: got the sum %v and %d pages, want both: %t", name, b.BucketSum, len(b.Pages), want)
+		}
+	}
+}

@@ -138,7 +138,7 @@ func (pr *proposer) sendProbe(a *activation) {
 
 func (pr *proposer) probeOf(a *activation) *protocol.Probe {
 	return &protocol.Probe{
-		Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.needsPull(a), BucketSum: pr.copies.sumOfBucket(a.slot, a.stamp),
+		Op: a.op, Key: a.slot.id, Stamp: a.stamp, IsRepeat: pr.needsPull(a), BucketSum: pr.copies.sumForRequest(a.slot, a.stamp),
 	}
 }
 
@@ -166,7 +166,7 @@ func (pr *proposer) startPrepare(a *activation) {
 
 func (pr *proposer) prepareOf(a *activation) *protocol.Prepare {
 	b := &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have, IsRepeat: pr.startsWithLearner(a)}
-	pr.copies.lend(a.slot, b)
+	pr.copies.attachCopy(a.slot, b)
 	return b
 }
 

@@ -261,7 +261,7 @@ func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 // only earlier rounds, and would never get the key's writes again.
 func (o *owner) refusedEarlierRound(b *protocol.Accepted) {
 	o.env.observe(b.Promised)
-	o.renew(o.activationOf(b.Key))
+	o.renewAt(o.copies.cached(b.Key))
 	if a := o.activationOf(b.Key); a != nil && a.state == active && a.epoch.Less(b.Promised) {
 		o.windDown(a, "fenced")
 	}

@@ -6,7 +6,7 @@ import (
 	"chainmail/engine/protocol"
 )
 
-// TestIdleTick checks that a tick without work allocates nothing. A member ticks all its cores a
+// TestIdleTick checks that a tick without work allocates nothing. A member ticks all its cores up to a
 // hundred times a second.
 func TestIdleTick(t *testing.T) {
 	step := idle(t)

@@ -160,17 +160,30 @@ func (h *host) start() {
 	h.s.trace.add(h.s.now, "%s starts, incarnation %x boot %d", h.id, h.inc, h.boot)
 	run := h.run
 	var tick func()
+	tickedAt := h.s.now
 	tick = func() {
-		if h.run == run && h.up() {
+		if h.run != run || !h.up() {
+			return
+		}
+		if !h.isIdle() || h.s.now-tickedAt >= core.IdleTickInterval {
+			tickedAt = h.s.now
 			h.storage.flush()
 			h.step(&core.Tick{Busy: h.s.o.Load.Busy && h.s.chance(1-1.0/protocol.Shards), Wall: uint64(h.s.now)})
-			h.s.after(tickEvery, tick)
 		}
+		h.s.after(tickEvery, tick)
 	}
 	h.s.after(h.s.between(0, tickEvery), tick)
 	h.step(&core.ReachChanged{Reach: h.belief})
 	h.register()
 	h.s.log.catchUp(h)
+}
+
+// isIdle reports whether all cores need fewer ticks. Those of an older build never do.
+func (h *host) isIdle() bool {
+	return !slices.ContainsFunc(h.cores, func(p program) bool {
+		c, isPresent := p.(*core.Core)
+		return !isPresent || !c.IsIdle()
+	})
 }
 
 // process returns an ID that is unique to this start of the member.
