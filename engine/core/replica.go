@@ -140,6 +140,11 @@ func (r *replica) mayHoldPromise(s *slot) bool {
 // accept handles an owner's request to store a commit. It verifies the page checksums, applies the
 // commit and answers.
 func (r *replica) accept(m *protocol.Message, s *slot, b *protocol.Accept) {
+	if m.From == r.env.cfg.Self && s.act == nil && !s.isExpiring {
+		// The activation has ended earlier in this Step, and has begun to offer the present copy. Nobody
+		// would offer this commit.
+		return
+	}
 	ans := &protocol.Accepted{Op: b.Op, Code: r.admit(m, s)}
 	switch {
 	case ans.Code == protocol.CodeOK && !protocol.SoundPages(b.Pages):

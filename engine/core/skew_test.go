@@ -147,6 +147,7 @@ func TestSkewedReplicaStoresOnlyItsOwnCommit(t *testing.T) {
 	for from, want := range map[string]bool{"a": false, "b": true} {
 		s := stableSolo(t, "b")
 		s.step(&Tick{Wall: uint64(hour)})
+		s.owner.activate(s.copies.slot(s.key)) // a member stores its own commit only while it runs the key
 		m := s.cluster.message(1, "b", s.commitOf(5, 1))
 		m.From = from
 		m.FromInc = uint64(from[0]-'a') + 1
