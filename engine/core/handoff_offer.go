@@ -415,6 +415,10 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 		// later.
 		switch a.Code {
 		case protocol.CodeOK:
+			if s.offer.repair && s.stamp.Less(a.Stamp) && h.env.now-s.offer.since < 2*repairDelay {
+				// This copy is behind. The member offers its own only once that is quiet; see repairSender.
+				continue
+			}
 			if !slices.Contains(s.offer.acked, m.From) {
 				s.offer.acked = append(s.offer.acked, m.From)
 			}

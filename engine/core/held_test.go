@@ -285,17 +285,19 @@ func TestSlowReplicaThatRefusesBusyKeyCatchesUp(t *testing.T) {
 }
 
 func TestReplicasAgreeAfterRefusedCommit(t *testing.T) {
-	s := newProbeScene(t, nil)
-	s.stable.Cluster = upgrade.HeldPromises
-	s.stable.Members[2].Down = true
-	s.outcome = func(_ *protocol.Execute, x *protocol.Executed) { x.Changes = []protocol.Change{{Name: "p"}} }
-	s.call(t, "put")
-	s.cores["b"].copies.assumeFloor(epochOfA(1000))
-	s.dead["c"] = true
-	s.step("a", s.now, &Call{ID: 2, Request: protocol.Request{Key: s.key, Method: "put"}, Deadline: s.now + second})
-	s.deliver()
-	s.pass(5 * second)
-	if a, b := s.cores["a"].Explain(s.key).Copy.Stamp, s.cores["b"].Explain(s.key).Copy.Stamp; a != b {
-		t.Errorf("got %s at the owner and %s at the replica that has refused its commit, want the same", a, b)
+	for _, refuser := range []string{"a", "b"} {
+		s := newProbeScene(t, nil)
+		s.stable.Cluster = upgrade.HeldPromises
+		s.stable.Members[2].Down = true
+		s.dead["c"] = true
+		s.outcome = func(_ *protocol.Execute, x *protocol.Executed) { x.Changes = []protocol.Change{{Name: "p"}} }
+		s.call(t, "put")
+		s.cores[refuser].copies.assumeFloor(epochOfA(1000))
+		s.step("a", s.now, &Call{ID: 2, Request: protocol.Request{Key: s.key, Method: "put"}, Deadline: s.now + second})
+		s.deliver()
+		s.pass(10 * second)
+		if a, b := s.cores["a"].Explain(s.key).Copy.Stamp, s.cores["b"].Explain(s.key).Copy.Stamp; a != b {
+			t.Errorf("%s has refused a commit: got %s at the owner and %s at b, want the same", refuser, a, b)
+		}
 	}
 }
