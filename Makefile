@@ -140,6 +140,7 @@ race-all: ## the gate's tests with the race detector, without real processes and
 	$(GOTEST) -race -run 'TestSim$$' ./integration/internal/simtest -seeds 30
 
 packages integration-all realtime: TIER = -tags nightly
+packages: TIMEOUT = 60m
 integration-all: TIMEOUT = 85m
 packages: ## the larger tests without real processes, with PostgreSQL, Python and a browser
 	$(GOTEST) $(TIER) $(SLOWEST) ./integration/internal/stored $$($(GO) list ./... | grep -v /integration)

@@ -441,7 +441,7 @@ func TestConsoleListsAndFindsKeys(t *testing.T) {
 	b.login("look")
 	b.shows("keys", "Key sum Owner visits 7")
 	b.choose(`nav [href="#/actors"]`)
-	b.shows("types", "customer 52 create")
+	b.shows("types", "customer 52 12.1KB create")
 	b.choose(`#types [href="#/actors/customer"]`)
 	b.shows("keys", `Key Name email Usage Age Owner c00 "Ada Lovelace" "ada+0&co@example.com" 1 entry 36`)
 	b.readable("customers")
