@@ -261,6 +261,7 @@ func (c *Core) adopt(p *protocol.Placement) {
 	}
 	// Receivers may pull from now on, and must get all earlier promises.
 	c.copies.storeAllHeldPromises()
+	c.copies.moveCeilingTo(p.Version)
 	if !c.copies.sums.fits(c.cluster.placement) {
 		if last := c.copies.sums.placement; last != nil && last.SumKey != p.SumKey {
 			c.copies.cache.discardHashes() // this happens only when the cluster is formed

@@ -72,6 +72,14 @@ func epochAfter(e protocol.Epoch, n uint64) protocol.Epoch {
 	return protocol.Epoch{Version: e.Version, Number: protocol.EpochNumber(protocol.CountOf(e.Number)+n+1, 0)}
 }
 
+// moveCeilingTo raises a ceiling to a new placement version, in the same sync as that placement. The keys
+// that it moves would otherwise wait for another sync.
+func (c *copies) moveCeilingTo(version uint64) {
+	if e := c.held.ceiling; !e.IsZero() && e.Version < version {
+		c.writeCeiling(protocol.Epoch{Version: version, Number: e.Number})
+	}
+}
+
 func (c *copies) writeCeiling(e protocol.Epoch) {
 	c.writeMark(ceilingMark, e)
 	c.held.ceiling = e

@@ -79,7 +79,14 @@ func TestHeldPromiseWaitsOnlyForItsCeiling(t *testing.T) {
 	if records := s.copies.seq; waits != 1 || records > 9 {
 		t.Errorf("got %d answers that wait and %d records, want 1 and at most 9", waits, records)
 	}
-	if _, isEarly := s.prepare(s.key, epochOfA(100*ceilingHeadroom)); isEarly {
+	s.skipVersion()
+	next := epochOfA(4*ceilingHeadroom + 1)
+	next.Version = s.Placement().Version
+	if _, isEarly := s.prepare(s.key, next); !isEarly {
+		t.Error("got a promise that waits after a new placement is stored, want an early one")
+	}
+	next.Number *= 100
+	if _, isEarly := s.prepare(s.key, next); isEarly {
 		t.Error("got an early promise above the durable ceiling, want it to wait for the disk")
 	}
 }

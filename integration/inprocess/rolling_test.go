@@ -144,41 +144,43 @@ func (v *moveRecorder) owners(key string) (out []string) {
 // check verifies that the restart of all members moves each key only to another member and back. So
 // there are at most three activations. The placements show the moves only if a member leaves or is
 // down for long.
-func (v *moveRecorder) check(placements bool) {
+func (v *moveRecorder) check(placements bool, maxActivations int) {
 	v.t.Helper()
 	const need = 3
 	for _, key := range v.keys {
 		if owners := v.owners(key); placements && len(owners) != need || len(owners) > need {
 			v.t.Errorf("%s: the placements give it to %v", key, owners)
 		}
-		if got := v.activated[key]; len(got) > need {
-			v.t.Errorf("%s was activated on %v; %d times are enough", key, got, need)
+		if got := v.activated[key]; len(got) > maxActivations || len(slices.Compact(slices.Clone(got))) > need {
+			v.t.Errorf("%s was activated on %v; %d times and %d moves are enough", key, got, maxActivations, need-1)
 		}
-		if got := v.epochs[key]; len(got) > need {
-			v.t.Errorf("%s was written under the epochs %v; %d are enough", key, slices.Sorted(maps.Keys(got)), need)
+		if got := v.epochs[key]; len(got) > maxActivations {
+			v.t.Errorf("%s was written under the epochs %v; %d are enough", key, slices.Sorted(maps.Keys(got)), maxActivations)
 		}
 	}
 }
 
 // Five members are restarted one after the other while all keys are in use. A key is activated
-// again only when its owner goes and when the owner is back.
+// again only when its owner goes and when the owner is back. A crash raises the floor of a replica, so
+// each of the three may also end one activation, without a move.
 func TestRollingMovesNoKeyTwice(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	type way struct {
 		name    string
 		durable bool
 		marked  bool // the placements show that a member was down
+		starts  int  // of each key, at most
 		restart func(v *moveRecorder, i int)
 	}
 	for _, x := range casesOfTier(
 		// A key moves away when its owner leaves, and back when the owner returns. It does not move
 		// when another member leaves.
-		way{"leave and join", false, true, func(v *moveRecorder, i int) { v.c.Remove(i); v.askAll(); comeBack(v.t, v.c, i) }},
+		way{"leave and join", false, true, 3, func(v *moveRecorder, i int) { v.c.Remove(i); v.askAll(); comeBack(v.t, v.c, i) }},
 		// The member hands its keys over, and takes them back when it has started.
-		way{"in place", true, true, func(v *moveRecorder, i int) { v.c.Stop(i); v.askAll(); v.c.Restart(i) }},
+		way{"in place", true, true, 3, func(v *moveRecorder, i int) { v.c.Stop(i); v.askAll(); v.c.Restart(i) }},
 		// The member dies, and the next member of each replica set stands in.
-		way{"killed", true, false, func(v *moveRecorder, i int) { v.c.Kill(i); v.c.Restart(i) }},
-		way{"killed, away", true, true, func(v *moveRecorder, i int) { v.c.Kill(i); v.c.Settle(); v.askAll(); v.c.Restart(i) }},
+		way{"killed", true, false, 6, func(v *moveRecorder, i int) { v.c.Kill(i); v.c.Restart(i) }},
+		way{"killed, away", true, true, 6, func(v *moveRecorder, i int) { v.c.Kill(i); v.c.Settle(); v.askAll(); v.c.Restart(i) }},
 	) {
 		t.Run(x.name, func(t *testing.T) {
 			v := newMoveRecorder(t, 60)
@@ -200,7 +202,7 @@ func TestRollingMovesNoKeyTwice(t *testing.T) {
 				}
 				close(stop)
 				wg.Wait()
-				v.check(x.marked)
+				v.check(x.marked, x.starts)
 			})
 		})
 	}
