@@ -133,6 +133,8 @@ func TestRestartKeepsHeldPromise(t *testing.T) {
 		{"crash", func(*solo) {}, protocol.CodeBelowFloor, protocol.CodeBelowFloor},
 		{"two crashes", func(s *solo) { s.restart(); s.prepare(other, epochOfA(9999)); s.step(&Stop{}) },
 			protocol.CodeBelowFloor, protocol.CodeRefused},
+		{"crash, then orderly stops", func(s *solo) { s.restart(); s.prepare(other, epochOfA(9999)); s.step(&Stop{}); s.restart() },
+			protocol.CodeBelowFloor, protocol.CodeRefused},
 		{"orderly stop", func(s *solo) { s.step(&Stop{}) }, protocol.CodeRefused, protocol.CodeOK},
 		{"promise after the stop", func(s *solo) { s.step(&Stop{}); s.prepare(s.key, epochOfA(8)) }, protocol.CodeRefused, protocol.CodeOK},
 		{"crash while idle", func(s *solo) { s.pass(ceilingTTL + second) }, protocol.CodeRefused, protocol.CodeOK},
@@ -161,11 +163,39 @@ func TestCeilingLastsUntilItsRemovalIsDurable(t *testing.T) {
 }
 
 func TestMemberThatCopiesHoldsNoPromise(t *testing.T) {
+	for name, fill := range map[string]func(*solo){
+		"refill": func(s *solo) { s.startRefill("b"); s.receiver.refill.done = true },
+		"step": func(s *solo) {
+			v := s.next(protocol.Switch, "acd", "abcd")
+			v.Cluster = upgrade.HeldPromises
+			s.adopt(v)
+			s.receiver.step.done = true
+		},
+	} {
+		s := holdingSolo(t)
+		fill(s)
+		if ans, isEarly := s.prepare(s.key, epochOfA(7)); ans.Code != protocol.CodeOK || isEarly || s.storedPromise() != epochOfA(7) {
+			t.Errorf("%s: got %s, early: %t, and the stored promise %s; want it stored first", name, ans.Code, isEarly, s.storedPromise())
+		}
+	}
+}
+
+func TestRefusedPrepareShowsNoState(t *testing.T) {
 	s := holdingSolo(t)
-	s.startRefill("b")
-	s.receiver.refill.done = true
-	if ans, isEarly := s.prepare(s.key, epochOfA(7)); ans.Code != protocol.CodeOK || isEarly || s.storedPromise() != epochOfA(7) {
-		t.Errorf("got %s, early: %t, and the stored promise %s; want it stored first", ans.Code, isEarly, s.storedPromise())
+	s.hold(stored(s.key, metaOfB(5, 1)))
+	s.prepare(s.key, epochOfA(7))
+	if ans, _ := s.prepare(s.key, epochOfA(6)); ans.Code != protocol.CodeRefused || !ans.Stamp.IsZero() || len(ans.Pages) > 0 {
+		t.Errorf("got %s with the stamp %s, want a refusal without a state", ans.Code, ans.Stamp)
+	}
+}
+
+func TestProbeTellsOfFloorOnlyFromVersion5(t *testing.T) {
+	for want, s := range map[protocol.Code]*solo{protocol.CodeOK: stableSolo(t, "b"), protocol.CodeBelowFloor: holdingSolo(t)} {
+		s.copies.assumeFloor(epochOfA(7))
+		s.hear("a", &protocol.Probe{Key: s.key})
+		if got := last[*protocol.Confirmed](s).Code; got != want {
+			t.Errorf("cluster version %d: got %s, want %s", s.Placement().Cluster, got, want)
+		}
 	}
 }
 

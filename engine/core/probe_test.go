@@ -129,6 +129,7 @@ func TestColdReadWritesOnlyIfInDoubt(t *testing.T) {
 func TestKeyThatIsOnlyReadIsNeverWritten(t *testing.T) {
 	old := writtenBy("c", 1, 1)
 	s := newProbeScene(t, map[string]protocol.CopyMeta{"a": old, "b": old, "c": old})
+	s.stable.Cluster = upgrade.HeldPromises
 	s.call(t, "get")
 	s.dead["b"] = true // it has denied a later write, so a majority is enough from now on
 	for id := range uint64(3) {
@@ -274,5 +275,15 @@ func TestPrepareBringsOnlyASmallState(t *testing.T) {
 		if want := name == "small state"; !b.BucketSum.IsZero() != want || (len(b.Pages) > 0) != want {
 			t.Errorf("%s: got the sum %v and %d pages, want both: %t", name, b.BucketSum, len(b.Pages), want)
 		}
+	}
+}
+
+func TestSumsThatAreNotBuiltProveNothing(t *testing.T) {
+	s := stableSolo(t, "b")
+	s.storage().set(stored(s.key, metaOfB(5, 1)))
+	s.copies.sums = newSums(s.cluster.placement, protocol.BucketBits)
+	s.hear("a", &protocol.Probe{Key: s.key})
+	if got := last[*protocol.Confirmed](s).Code; got != protocol.CodeRefused {
+		t.Errorf("got %s for a Probe that misses a stored key, want it refused", got)
 	}
 }
