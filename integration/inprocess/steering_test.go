@@ -73,6 +73,7 @@ func TestCordonedMemberOnlyStores(t *testing.T) {
 			t.Errorf("the cordoned member has run %.0f messages and got %.0f calls, want none", runs, calls)
 		}
 		c.Restart(2)
+		c.Settle()
 		if err := c.Node(0).Coordinator().Cordon(t.Context(), "m2"); err != nil {
 			t.Fatal(err)
 		}
