@@ -14,7 +14,7 @@ import (
 // waitRows returns the rows about the calls during planned events, in virtual time.
 func waitRows() (rows []row) {
 	what := map[string]string{
-		"small":     "in virtual time, the longest call in any change or planned restart",
+		"small":     "in virtual time, the longest call in any change or restart",
 		"large":     "the longest call with states of 256 KiB",
 		"single":    "the longest call with one replica, without restarts",
 		"slow-disk": "the longest call with syncs of 10 ms",

@@ -60,7 +60,7 @@ func (g *durableGroup) costOf(method, prefix string, calls int) (records, syncs 
 		mustAsk(g.t, g.members["a"], r)
 		time.Sleep(10 * time.Millisecond) // so that no two calls share a sync
 	}
-	time.Sleep(time.Second)
+	time.Sleep(time.Second) // the count includes what the calls cause later
 	count(+1)
 	return records, syncs
 }

@@ -40,7 +40,6 @@ type admission struct {
 	env *env
 
 	limit        atomic.Int64 // 0: none
-	ticked       protocol.Time
 	since        protocol.Time // the last change of the limit
 	rounds, slow int           // that have ended since then
 
@@ -85,10 +84,9 @@ func (a *admission) tick(busy, inHandlers int) {
 	first := a.firstLimit()
 	atMostFirst := min(cmp.Or(a.limit.Load(), first), first)
 	// A late tick shows that a flood of callers starves the core, before any slow round has ended.
-	if a.ticked != 0 && a.env.now-a.ticked > starvedTick {
+	if a.env.tickGap > starvedTick {
 		a.limit.Store(atMostFirst)
 	}
-	a.ticked = a.env.now
 	elapsed := a.env.now - a.since
 	hasSamples := a.rounds >= minRoundSamples
 	if elapsed < admissionInterval || !hasSamples && elapsed < maxAdmissionInterval {

@@ -100,8 +100,7 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 	}
 	if c.IsIdle() {
 		// No tick was due, so the pause is no sign of an overloaded machine.
-		c.owner.admission.ticked = now
-		c.owner.starts.ticked = now
+		c.env.tickedAt = now
 	}
 	c.env.now = max(c.env.now, now)
 	c.copies.noteWritten()
@@ -187,6 +186,10 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 
 func (c *Core) tick(in *Tick) {
 	c.env.wallOffset = protocol.Time(in.Wall) - c.env.now
+	if c.env.tickedAt != 0 {
+		c.env.tickGap = c.env.now - c.env.tickedAt
+	}
+	c.env.tickedAt = c.env.now
 	c.copies.expireHeldPromises()
 	c.owner.tick()
 	c.router.reviewSome()

@@ -25,6 +25,8 @@ type env struct {
 	number     uint64   // last epoch number
 	timers     wheel
 	wallOffset protocol.Time // Tick.Wall minus the time of the last tick
+	tickedAt   protocol.Time // the last tick, or the last Step that found the Core idle
+	tickGap    protocol.Time // from tickedAt to the last tick; a long one shows an overloaded machine
 	fatal      Effect        // a Corrupt or a ReadFailed; once it is set, the Core ignores all input
 	stopped    bool          // fatal has been returned by Step
 	cost       int           // see Core.Cost

@@ -142,7 +142,7 @@ func (w *sweep) rescan(ranges []comparedRange) {
 func (w *sweep) tickActivations() {
 	now := w.env.now
 	every := protocol.Time(w.env.cfg.SweepEvery)
-	w.owner.starts.adapt(now)
+	w.owner.starts.adapt(w.env)
 	if w.background.isDue(now) {
 		w.background.advance(w.copies, protocol.Background, lastAt, every, w.startBackground)
 	}

@@ -1,7 +1,5 @@
 package core
 
-import "chainmail/engine/protocol"
-
 // Most of the processor time of an idle member goes into waking up for ticks. So an idle Core needs
 // fewer, which saves a quarter of the row million/idle.
 const (
@@ -31,14 +29,4 @@ func (c *Core) IsIdle() bool {
 	}
 	isReviewing := c.owner.order.cursor != nil || c.callers.order.cursor != nil
 	return !isReviewing && !c.env.timers.firesBy(c.env.now+IdleTickInterval)
-}
-
-// firesBy reports whether a timer is set for the given time, or an earlier one.
-func (w *wheel) firesBy(at protocol.Time) bool {
-	for slot := w.done + 1; slot <= int64(at)>>tickShift+1; slot++ {
-		if w.slots[slot] != nil {
-			return true
-		}
-	}
-	return false
 }

@@ -24,20 +24,18 @@ type startLimiter struct {
 	started int           // activations of this wave that have not committed yet
 	wave    uint64        // incremented when started is reset because activations take too long
 	last    protocol.Time // when the last activation was started
-	ticked  protocol.Time
 }
 
 // adapt adjusts how many activations the sweep may be starting at once: it halves the limit after
 // a late tick, and otherwise raises it by one. If the limit is reached and nothing has been
 // started for startsWait, the slow activations stop counting against it.
-func (l *startLimiter) adapt(now protocol.Time) {
-	if l.ticked != 0 && now-l.ticked > tickLate {
+func (l *startLimiter) adapt(e *env) {
+	if e.tickGap > tickLate {
 		l.allowed = max(l.allowed/2, l.fewest)
 	} else {
 		l.allowed = min(l.allowed+1, l.maximum)
 	}
-	l.ticked = now
-	if !l.hasCapacity() && now-l.last >= startsWait {
+	if !l.hasCapacity() && e.now-l.last >= startsWait {
 		l.started = 0
 		l.wave++
 	}

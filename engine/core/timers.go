@@ -52,6 +52,16 @@ func (w *wheel) set(at protocol.Time, t timer) {
 // fired.
 func (w *wheel) due(now protocol.Time) bool { return w.done < int64(now)>>tickShift }
 
+// firesBy reports whether a timer is set for the given time, or an earlier one.
+func (w *wheel) firesBy(at protocol.Time) bool {
+	for slot := w.done + 1; slot <= int64(at)>>tickShift+1; slot++ {
+		if w.slots[slot] != nil {
+			return true
+		}
+	}
+	return false
+}
+
 // run fires the timers that are due until their total cost reaches maximum. The next call fires the
 // others. fire returns the cost of a timer.
 func (w *wheel) run(now protocol.Time, maximum int, fire func(timer) int) {
