@@ -28,6 +28,7 @@ import (
 	"chainmail/internal/actors/host"
 	"chainmail/internal/disk"
 	"chainmail/internal/dns"
+	"chainmail/internal/founding"
 	"chainmail/internal/logging"
 	"chainmail/internal/machine"
 	"chainmail/internal/pki"
@@ -54,6 +55,12 @@ type Config struct {
 	Dev         bool   // run a cluster of one member, in memory, on a free port
 
 	BootstrapExpect int // bootstrap the cluster once this many members see each other; must be odd
+	// BootstrapFrom names a snapshot with whose keys the cluster begins, if this member forms one. It is a file, or a
+	// destination as in Backup.To. Give it to all founders, and each must be able to read it. They are not ready
+	// until all have loaded their copies. See docs/operate/backup.md.
+	BootstrapFrom string
+	// BootstrapAsOf chooses the newest backup of that destination that had ended by then. The default is the newest.
+	BootstrapAsOf time.Time
 	// RetryJoin lists the seed addresses at which to find the cluster. Each is host:port of a
 	// member's transport, dns:NAME:PORT for all addresses of a name, or srv:NAME for its SRV
 	// records.
@@ -263,6 +270,9 @@ func (c *Config) Check() error {
 	}
 	if err := cmp.Or(c.Limits.check(), c.Backup.check()); err != nil {
 		return err
+	}
+	if _, err := founding.NewSource(c.BootstrapFrom, c.BootstrapAsOf); err != nil {
+		return bad(`"bootstrap_from": %w`, err)
 	}
 	for _, a := range c.RetryJoin {
 		if err := coordinator.CheckSeed(a); err != nil {

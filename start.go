@@ -27,6 +27,7 @@ import (
 	"chainmail/internal/budget"
 	"chainmail/internal/descriptors"
 	"chainmail/internal/dns"
+	"chainmail/internal/founding"
 	"chainmail/internal/logging"
 	"chainmail/internal/machine"
 	"chainmail/internal/member"
@@ -37,7 +38,7 @@ import (
 	"chainmail/transport"
 )
 
-// parts opens, connects and closes the components of a Node. It runs seven goroutines of its own:
+// parts opens, connects and closes the components of a Node. It runs eight goroutines of its own:
 //
 //	goroutine                                       ended by        waited for by
 //	reloads the revocation list                     the end of ctx  close
@@ -46,6 +47,7 @@ import (
 //	records that unique indexes are built           the end of ctx  close
 //	monitors the memory usage of the process        the end of ctx  close
 //	makes the scheduled backups                     the end of ctx  close
+//	loads the snapshot of a bootstrap               the first ring  close
 //	calls close after a fatal error                 the end of ctx  nobody
 type parts struct {
 	cfg  Config
@@ -170,6 +172,7 @@ func (n *parts) run() {
 	n.wg.Go(func() { n.host.BuildIndexes(n.ctx, n.engine, n.store) })
 	n.wg.Go(func() { status.MarkBuiltIndexes(n.ctx, n.reporter) })
 	n.wg.Go(func() { n.backups.Run(n.ctx) })
+	n.wg.Go(func() { founding.Run(n.ctx, n.self) })
 	n.wg.Go(func() { n.caller.Memory.Run(n.ctx, n.engine.SaveMemory, n.reporter.Happened) })
 	go func() {
 		select {
@@ -319,11 +322,15 @@ func (n *parts) openClockFile() (member.ClockFile, error) {
 
 func (n *parts) openCoordinator() (err error) {
 	c := &n.cfg
+	from, err := founding.NewSource(c.BootstrapFrom, c.BootstrapAsOf)
+	if err != nil {
+		return err
+	}
 	n.coord, err = coordinator.Open(coordinator.Config{
 		Self: membership.Member{ID: n.id, Address: n.self.Address, HTTP: c.HTTPAddr, Zone: c.Zone, Weight: c.Weight,
 			NonVoter: c.NonVoter, Program: c.Version, Supports: admin.Versions(n.machine.Supports),
 			Incarnation: n.self.Incarnation, Start: n.self.StartNumber(), Durable: n.self.Durable, Code: n.self.Code},
-		Types: n.caller.Types, Init: membership.Init{Replicas: c.Replicas, Limits: c.Transfer},
+		Types: n.caller.Types, Init: membership.Init{Replicas: c.Replicas, Limits: c.Transfer, From: from},
 		DataDir: n.raftDir(), MinVersion: n.self.MinVersion, ClusterName: c.ClusterName, ClusterID: n.self.ClusterID,
 		Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport},
 		Peers: n.self, Node: n.self, Inspector: n.self, Clock: n.self.Clock,

@@ -44,7 +44,7 @@ type Options struct {
 	// through the Cluster then go through a client, which survives the crashes. With fewer than three members or
 	// replicas, the option implies Durable. Calls of private methods still go through a member.
 	CrashAfterEachStep bool
-	// Backup is a snapshot that New restores: a file, or a destination as in chainmail.Backup.To, of which it takes
+	// Backup is a snapshot with whose keys the cluster begins: a file, or a destination as in chainmail.Backup.To, of which it takes
 	// the newest backup. Saved messages and workflows continue, with the Dependencies of the test. Keys that are
 	// pinned to other members are left out. If the snapshot is from the future, as in a synctest bubble, the
 	// members' time of day begins at its time.
@@ -150,8 +150,12 @@ func New(t TB, o Options) *Cluster {
 	}
 	ctx, done := context.WithTimeout(context.Background(), c.timing.waitTimeout)
 	defer done()
-	if err := coordinator.Of(c.Node(0)).Bootstrap(ctx, voters, true); err != nil {
+	from := c.sourceOf(saved)
+	if err := coordinator.Of(c.Node(0)).BootstrapFrom(ctx, voters, from, true); err != nil {
 		t.Fatalf("chainmailtest: %v", err)
+	}
+	if from.Location != "" {
+		c.awaitFounding()
 	}
 	for i := range len(voters) {
 		c.awaitReady(i)
@@ -160,7 +164,7 @@ func New(t TB, o Options) *Cluster {
 		c.Add(more)
 	}
 	c.Settle()
-	if saved != nil {
+	if saved != nil && from.Location == "" {
 		c.restore(saved)
 	}
 	if o.CrashAfterEachStep {

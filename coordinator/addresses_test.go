@@ -78,7 +78,7 @@ func TestAddressesExchanged(t *testing.T) {
 func TestFoundersMovedBeforeFirstElection(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t)
-		if err := c.start("a", nil).writeFirstEntry(c.ctx, voters("a", "b", "c")); err != nil {
+		if err := c.start("a", nil).writeFirstEntry(c.ctx, voters("a", "b", "c"), membership.Source{}); err != nil {
 			t.Fatal(err)
 		}
 		c.moved = map[string]string{"b": "y.test:1", "c": "z.test:1"}

@@ -3,7 +3,6 @@ package coordinator
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -45,11 +44,7 @@ func (c *local) sleep(ctx context.Context, d time.Duration) error {
 // If the cluster already exists, Bootstrap returns ErrFormed, or nil if ifNeeded is set. It checks
 // for an existing cluster locally, at the voters' addresses, and at those in Config.RetryJoin.
 func (c *Coordinator) Bootstrap(ctx context.Context, voters map[string]string, ifNeeded bool) error {
-	err := c.awaitAndBootstrap(ctx, voters)
-	if err == nil || ifNeeded && isAlreadyFormed(err) {
-		return nil
-	}
-	return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, err)
+	return c.BootstrapFrom(ctx, voters, membership.Source{}, ifNeeded)
 }
 
 // errLogLost accompanies ErrFormed if this member has the data of a cluster, but not its Raft log.
@@ -59,11 +54,11 @@ var errLogLost = errors.New("it has no Raft log")
 func isAlreadyFormed(err error) bool { return errors.Is(err, ErrFormed) && !errors.Is(err, errLogLost) }
 
 // awaitAndBootstrap repeats checkAndBootstrap while it is waiting for a voter.
-func (c *Coordinator) awaitAndBootstrap(ctx context.Context, voters map[string]string) error {
+func (c *Coordinator) awaitAndBootstrap(ctx context.Context, voters map[string]string, from membership.Source) error {
 	began := time.Now()
 	var silent error
 	for {
-		err := c.checkAndBootstrap(ctx, voters, minFounderTimeout+time.Since(began))
+		err := c.checkAndBootstrap(ctx, voters, from, minFounderTimeout+time.Since(began))
 		if !errors.Is(err, ErrSilentVoter) {
 			return err
 		}
@@ -80,7 +75,9 @@ func (c *Coordinator) awaitAndBootstrap(ctx context.Context, voters map[string]s
 }
 
 // checkAndBootstrap makes one attempt of Bootstrap. The voters must answer within timeout.
-func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]string, timeout time.Duration) error {
+func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]string, from membership.Source,
+	timeout time.Duration,
+) error {
 	if c.raft.LastIndex() > 0 { // a repeated call must not wait for voters that are gone by now
 		return c.checkNotFormed()
 	}
@@ -100,7 +97,7 @@ func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]s
 	if err := cmp.Or(c.checkNotFormed(), found.err); err != nil {
 		return err
 	}
-	if err := c.bootstrap(ctx, found.advertised); err != nil {
+	if err := c.bootstrap(ctx, found.advertised, from); err != nil {
 		return err
 	}
 	// A new cluster has no leader to wait for. But campaign skips the pre-vote, so it would depose
@@ -155,17 +152,17 @@ func (c *Coordinator) checkNotFormed() error {
 
 // bootstrap reserves the voters, and writes the first entry of the Raft log. The caller has
 // checked the voters and searched for an existing cluster, both with ctx.
-func (c *Coordinator) bootstrap(ctx context.Context, voters map[string]string) error {
+func (c *Coordinator) bootstrap(ctx context.Context, voters map[string]string, from membership.Source) error {
 	ctx, done := context.WithTimeout(ctx, reservationTTL/2)
 	defer done()
 	if err := c.reserveFounders(ctx, voters); err != nil {
 		return err
 	}
-	return c.writeFirstEntry(ctx, voters)
+	return c.writeFirstEntry(ctx, voters, from)
 }
 
 // writeFirstEntry writes the voters to the Raft log, unless this member belongs to a cluster.
-func (c *Coordinator) writeFirstEntry(ctx context.Context, voters map[string]string) error {
+func (c *Coordinator) writeFirstEntry(ctx context.Context, voters map[string]string, from membership.Source) error {
 	c.bootstrapMu.Lock()
 	defer c.bootstrapMu.Unlock()
 	if err := c.checkNotFormed(); err != nil {
@@ -174,6 +171,9 @@ func (c *Coordinator) writeFirstEntry(ctx context.Context, voters map[string]str
 	// An interrupted search may have missed a cluster, and old reservations may have expired.
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf(`check the voters and "retry_join": %w`, err)
+	}
+	if err := c.noteSource(from); err != nil {
+		return err
 	}
 	var cfg raft.Configuration
 	// Sorted, because all founders must write the same entry.
@@ -536,7 +536,7 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 	if ids[0] != c.cfg.Self.ID { // one founder writes the first entry, and Raft replicates it
 		return nil
 	}
-	if err := c.bootstrap(c.ctx, founders); isAlreadyFormed(err) {
+	if err := c.bootstrap(c.ctx, founders, c.cfg.Init.From); isAlreadyFormed(err) {
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, err)
@@ -584,29 +584,3 @@ func (c *Coordinator) noteNotJoined(err error) {
 
 // sortedKeys returns the keys of a map in order.
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
-
-// initCluster proposes the first commands of a new cluster, one per call: Init and then, once all
-// initial voters have registered, the change that puts them on the ring.
-func (c *leader) initCluster(p *membership.Placement) {
-	if p.ClusterID == "" {
-		founders := sortedKeys(c.Status().voters())
-		init := c.cfg.Init
-		init.ClusterID = c.newClusterID()
-		rand.Read(init.SumKey[:])
-		init.Founders = founders
-		init.ClusterVersion = c.cfg.Self.Supports.Oldest
-		c.tryPropose("form the cluster", membership.Command{Init: &init})
-		return
-	}
-	isUnregistered := func(id string) bool {
-		_, listed := p.Member(id)
-		return !listed
-	}
-	// A first ring without all founders would store too few copies of each key.
-	if len(p.Founders) == 0 || slices.ContainsFunc(p.Founders, isUnregistered) {
-		return
-	}
-	q := membership.ChangeCommand{Add: p.Founders, ExpectVersion: p.Version, Key: membership.FirstRingKey,
-		By: c.cfg.Self.ID, Why: "first members"}
-	c.tryPropose("place the first members", membership.Command{Change: &q})
-}

@@ -82,7 +82,7 @@ type Config struct {
 	RemoveDownAfter time.Duration // 0: never
 
 	// Init has the settings for a cluster that this member forms. Its ClusterID, SumKey, Founders
-	// and ClusterVersion are filled in at that time.
+	// and ClusterVersion are filled in at that time. Its From overrides that of BootstrapFrom.
 	Init membership.Init
 	Raft
 	Logger hclog.Logger

@@ -300,7 +300,7 @@ type Status struct {
 	HasState    bool          `json:"has_state"`
 	LastContact time.Duration `json:"last_contact_ns"` // time since the leader was last heard; 0 on the leader
 	Servers     []Server      `json:"servers"`
-	HasRing     bool          `json:"has_ring"` // the cluster is formed, and members hold keys
+	HasRing     bool          `json:"has_ring"` // the cluster is formed, and members hold or load keys
 	Version     uint64        `json:"version"`
 	Revision    uint64        `json:"revision"`
 	// Recovered describes the last recovery from a lost Raft majority, or is nil if there was
@@ -326,7 +326,7 @@ func (c *local) Status() Status {
 		ClusterName: c.cfg.ClusterName, ClusterID: cmp.Or(c.ClusterID(), p.ClusterID),
 		State: strings.ToLower(c.raft.State().String()), LeaderID: string(id), LeaderAddr: string(addr),
 		LastIndex: c.raft.LastIndex(), Applied: c.raft.AppliedIndex(), Term: c.raft.CurrentTerm(),
-		HasState: c.raft.LastIndex() > 0, HasRing: len(p.Base) > 0,
+		HasState: c.raft.LastIndex() > 0, HasRing: len(p.Base) > 0 || p.IsFounding(),
 		Version: p.Version, Revision: p.Revision, Recovered: p.Recovered,
 		Skipped: c.stores.Log.Skipped(), Refused: c.refused.Load(), Empty: !c.gate.isOpen(),
 	}

@@ -16,7 +16,7 @@ import (
 
 const asOfFlag = "as-of"
 
-// addAsOfFlag adds the flag that openSnapshot reads.
+// addAsOfFlag adds the flag that asOfTime reads.
 func addAsOfFlag(cmd *cobra.Command) {
 	cmd.Flags().String(asOfFlag, "", "take the newest backup of the destination that had ended by this `TIME`, "+
 		"as in 2027-01-05T14:00:00Z, or this long ago, as in 2h; default: the newest")
@@ -35,14 +35,20 @@ func parseAsOf(text string, now time.Time) (time.Time, error) {
 		"2027-01-05T15:00+01:00, or how long ago, as in 2h", text)
 }
 
+// asOfTime returns the time of --as-of, or zero without one.
+func asOfTime(cmd *cobra.Command) (time.Time, error) {
+	if text, _ := cmd.Flags().GetString(asOfFlag); text != "" {
+		return parseAsOf(text, time.Now())
+	}
+	return time.Time{}, nil
+}
+
 // openSnapshot opens the snapshot that the argument FILE|DESTINATION and --as-of mean.
 func (c *cli) openSnapshot(cmd *cobra.Command, arg string) (s *backup.Snapshot, err error) {
 	o := backup.OpenOptions{Progress: func(file, files int) { c.progress("downloading file %d of %d", file, files) }}
 	asOf, _ := cmd.Flags().GetString(asOfFlag)
-	if asOf != "" {
-		if o.AsOf, err = parseAsOf(asOf, time.Now()); err != nil {
-			return nil, err
-		}
+	if o.AsOf, err = asOfTime(cmd); err != nil {
+		return nil, err
 	}
 	switch {
 	case arg == stdio && asOf != "":

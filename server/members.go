@@ -21,63 +21,6 @@ import (
 	"chainmail/server/internal/config"
 )
 
-func bootstrapCmd(c *cli) *cobra.Command {
-	cmd := newCommand("bootstrap --voter ID=HOST:PORT ...", cobra.NoArgs, "Form a new cluster")
-	voters := cmd.Flags().StringSlice("voter", nil, "a first member, as ID=HOST:PORT of its cluster port; may be repeated")
-	ifNeeded := cmd.Flags().Bool("if-needed", false, "do nothing if the cluster exists already")
-	c.addTimeoutFlag(cmd, readyTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		q := api.BootstrapRequest{Voters: map[string]string{}, IfNeeded: *ifNeeded}
-		for _, v := range *voters {
-			id, addr, ok := strings.Cut(v, "=")
-			if !ok || id == "" || addr == "" {
-				return usage("--voter %s: write ID=HOST:PORT of the cluster port", v)
-			}
-			if old := q.Voters[id]; old != "" {
-				return usage("--voter %s: member %s is named twice", v, id)
-			}
-			q.Voters[id] = addr
-		}
-		if len(q.Voters) == 0 {
-			return usage("name the voters with --voter ID=HOST:PORT")
-		}
-		c.addrs = c.addrs[:min(len(c.addrs), 1)] // use one address only: a retry at another member could form a second cluster
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			c.say("waiting for the agent at %s, and for each voter at its cluster port", c.addrs[0])
-			cl.FailFast = false // the agent may still be starting
-			route := api.Bootstrap
-			if q.IfNeeded {
-				route = route.Idempotent()
-			}
-			if _, err := route.Call(ctx, cl, q); err != nil {
-				return err
-			}
-			if err := c.waitBootstrapped(ctx, cl); err != nil {
-				return err
-			}
-			c.say("the cluster is ready")
-			return nil
-		})
-	}
-	return cmd
-}
-
-// waitBootstrapped waits until the member is ready after a bootstrap. With --if-needed, the cluster
-// may exist without it. It may then still join, through retry_join or a leader that lists it.
-func (c *cli) waitBootstrapped(ctx context.Context, cl *api.Client) error {
-	s, err := api.GetLocalStatus.Call(ctx, cl, nil)
-	if err != nil || s.ClusterID != "" || s.Forming {
-		return c.waitReady(ctx, cl)
-	}
-	c.say("the cluster exists already; waiting for member %s to join it, by --join or: cluster join ADDR", s.Member)
-	err = c.waitReady(ctx, cl)
-	if x, ok := errors.AsType[*exitError](err); ok && x.next == api.NoClusterHint {
-		return fail(exitGaveUp, "cluster join ADDR",
-			"the cluster exists already, but member %s has not joined it after %s", s.Member, c.timeout)
-	}
-	return err
-}
-
 // readyTimeout is the default timeout of the commands that wait for agents to start. It allows for
 // a busy machine.
 const readyTimeout = 30 * time.Second

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"chainmail/internal/upgrade"
 	"chainmail/internal/view"
 	"chainmail/ring"
 )
@@ -110,6 +111,8 @@ func (p *draft) dispatch(c Command) Result {
 		return p.markRebuilt(*c.Rebuilt)
 	case c.Steer != nil:
 		return p.steer(*c.Steer)
+	case c.Founding != nil:
+		return p.found(*c.Founding, c.At)
 	case c.Delivery != nil:
 		return p.controlDelivery(*c.Delivery, c.At)
 	}
@@ -137,6 +140,9 @@ func (p *draft) init(c Init) Result {
 	if err := CheckLimits(c.Limits); err != nil {
 		return invalid("%v", err)
 	}
+	if c.From != (Source{}) && c.ClusterVersion < upgrade.Founding {
+		return invalid("a cluster of version %d cannot be founded from a snapshot", c.ClusterVersion)
+	}
 	p.ClusterID = c.ClusterID
 	p.SumKey = c.SumKey
 	p.Ring = c.Ring
@@ -144,6 +150,9 @@ func (p *draft) init(c Init) Result {
 	p.Replicas = map[string]int{"": c.Replicas}
 	p.Founders = slices.Clone(c.Founders)
 	p.ClusterVersion = c.ClusterVersion
+	if c.From != (Source{}) {
+		p.Founding = &Founding{From: c.From}
+	}
 	p.Version++
 	return Result{}
 }

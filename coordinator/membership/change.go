@@ -65,6 +65,7 @@ func (p *draft) change(c ChangeCommand) Result {
 		p.setBase(target)
 		p.Previous = target
 		p.Founders = nil
+		p.endFounding()
 		p.ClusterVersion = p.commonVersion()
 		ch.StepDone = ch.Steps
 		steps = nil
@@ -87,7 +88,7 @@ func Preview(p *Placement, c ChangeCommand) ([]ring.Member, []ring.Step, Result)
 	if r.Code != CodeOK {
 		return nil, nil, r
 	}
-	r = cmp.Or(checkAutomatic(p, c), checkCounts(p, c), checkAccepted(c))
+	r = cmp.Or(p.checkFirstRing(c, target), checkAutomatic(p, c), checkCounts(p, c), checkAccepted(c))
 	if r.Code != CodeOK {
 		return nil, nil, r
 	}

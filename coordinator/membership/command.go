@@ -36,6 +36,7 @@ type Command struct {
 	Trial       *Trial           `json:",omitempty" since:"2"`
 	Rebuilt     *Build           `json:",omitempty" since:"2"` // ends the rebuild of an index
 	Steer       *Steer           `json:",omitempty" since:"5"`
+	Founding    *FoundingCommand `json:",omitempty" since:"5"`
 }
 
 // Init names the cluster and sets the parameters of its ring. Only the first Init takes effect.
@@ -48,7 +49,8 @@ type Init struct {
 	Founders  []string `json:",omitempty"` // the initial voters, which the first change places on the ring
 	// ClusterVersion is the cluster version until the first ring is formed. It is then raised to
 	// the highest version that all members support.
-	ClusterVersion int `json:",omitempty"`
+	ClusterVersion int    `json:",omitempty"`
+	From           Source `json:",omitzero" since:"5"` // the snapshot from which the cluster is founded, if any
 }
 
 // Register adds a member to the placement, or updates its incarnation, start ID or address.

@@ -53,6 +53,8 @@ type Placement struct {
 	// Founders are the IDs of the initial voters, which the first change puts on the ring. It is
 	// empty once the first ring exists. See withFounders.
 	Founders []string `json:"founders,omitempty"`
+	// Founding is nil unless the cluster is or was founded from a snapshot.
+	Founding *Founding `json:"founding,omitempty" since:"5"`
 	// Banned lists the incarnations that were most recently replaced or removed, at most MaxBanned
 	// of them. Delayed commands and old processes of a banned incarnation are rejected. An
 	// incarnation that has dropped off this list is recognised by Process.ListedAt.

@@ -172,7 +172,8 @@ func (p *draft) checkRegistration(c Register) Result {
 			"read the placement and try again", m.ID, m.Incarnation, c.Seen, old.Incarnation)
 	}
 	// Zone and weight determine replica sets, which may change only by steps with a handoff.
-	if p.Places(m.ID) && (old.Zone != m.Zone || old.Weight != m.Weight) {
+	isPlaced := p.Places(m.ID) || p.isLoading() && slices.Contains(p.Founders, m.ID)
+	if isPlaced && (old.Zone != m.Zone || old.Weight != m.Weight) {
 		return invalid("member %s is on the ring with zone %q and weight %d; "+
 			"to change them to %q and %d, remove it first",
 			m.ID, old.Zone, old.Weight, m.Zone, m.Weight)

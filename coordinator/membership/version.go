@@ -163,7 +163,8 @@ func (p *Placement) Unsupported(m Member) Result {
 // with an older binary. TooEarly reads only the format byte, so it also works for commands that
 // this binary does not know.
 func (p *Placement) TooEarly(command []byte) Result {
-	if len(command) == 0 || int(command[0]) <= p.Cluster() {
+	// The command that forms a cluster sets its version.
+	if len(command) == 0 || int(command[0]) <= p.Cluster() || p.ClusterID == "" && command[0] == upgrade.Founding {
 		return Result{}
 	}
 	return Result{Code: CodeVersion, Version: p.Version, Text: fmt.Sprintf(

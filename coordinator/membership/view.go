@@ -7,9 +7,9 @@ import (
 	"chainmail/ring"
 )
 
-// View returns the engine's view of p, or nil before the cluster is formed.
+// View returns the engine's view of p, or nil before the cluster is formed, and while founders fill their stores.
 func (p *Placement) View() *view.Placement {
-	if p.ClusterID == "" {
+	if p.ClusterID == "" || p.IsFounding() {
 		return nil
 	}
 	v := &view.Placement{

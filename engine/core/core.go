@@ -262,6 +262,9 @@ func (c *Core) adopt(p *protocol.Placement) {
 	if !c.cluster.enter(p) {
 		return
 	}
+	if old == nil {
+		clear(c.copies.lowest[:]) // a founder has filled its store since the last scans
+	}
 	// Receivers may pull from now on, and must get all earlier promises.
 	c.copies.storeAllHeldPromises()
 	c.copies.moveCeilingTo(p.Version)

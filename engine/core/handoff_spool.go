@@ -168,14 +168,9 @@ func (c *copies) reserve(t ring.Token, e *protocol.SentCopy, p *placement) proto
 	sp.lastKey = e.Key
 	meta := protocol.CopyMeta{Promised: higher(e.Meta.Promised, e.Meta.Stamp.Epoch), Stamp: e.Meta.Stamp}
 	sp.copies = append(sp.copies, spooledCopy{t, c.sums.hasher.hash(e.Key, meta)})
-	pages := protocol.NewPages(e.Pages)
-	put := protocol.Put{Key: e.Key, Shard: c.env.shard, Meta: meta, Full: true, Pages: e.Pages}
-	put.After = protocol.Summarize(meta, c.uptime(), pages)
+	put := protocol.NewCopy(e.Key, c.env.shard, meta, c.uptime(), e.Pages)
 	if put.After.Large {
 		c.largest.note(e.Key, put.After.Bytes)
-	}
-	if !pages.IsPlain() {
-		put.AddedTerms = protocol.Terms(pages)
 	}
 	c.env.cost += 1 + costOfBytes(put.After.Bytes)
 	return put

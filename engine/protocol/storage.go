@@ -72,6 +72,16 @@ type Put struct {
 	Before, After Summary // the copy is removed if After.Exists is false
 }
 
+// NewCopy returns the Put of a copy of which the store has nothing. The pages are sorted.
+func NewCopy(k Key, shard int, meta CopyMeta, changed Uptime, pages []Page) Put {
+	all := NewPages(pages)
+	put := Put{Key: k, Shard: shard, Meta: meta, Full: true, Pages: pages, After: Summarize(meta, changed, all)}
+	if !all.IsPlain() {
+		put.AddedTerms = Terms(all)
+	}
+	return put
+}
+
 // IsRewrite reports whether p changes nothing in the Summary of the copy but the time.
 func (p *Put) IsRewrite() bool {
 	after := p.After

@@ -20,7 +20,9 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
 	"chainmail/internal/machine"
+	"chainmail/internal/member"
 	"chainmail/internal/syncx"
 	"chainmail/internal/test/testenv"
 )
@@ -33,6 +35,9 @@ type firstStart struct {
 	isManual bool // with the commands bootstrap and join, instead of bootstrap_expect and retry_join
 	victim   string
 	takesAll bool // all other members crash with it
+
+	from      string // the snapshot with which the cluster begins, if any; see saveValues
+	losesDisk bool   // the victim comes back with an empty data directory
 }
 
 // crashPoint is a write of a member: the n-th to its Raft log or to the files of its store, or that
@@ -75,6 +80,43 @@ func TestCrashAtEachWriteOfFirstStart(t *testing.T) {
 			}
 			for _, file := range files {
 				s.run(t, crashPoint{kind: file})
+			}
+		})
+	}
+}
+
+// savedValues is the number of keys in the snapshot of saveValues. They are large enough for an ingestion.
+const savedValues = 64
+
+func saveValues(t *testing.T) string {
+	path := filepath.Join(t.TempDir(), "values.snap")
+	inBubble(t, chainmailtest.Options{Members: 1}, func(t *testing.T, c *chainmailtest.Cluster) {
+		for i := range savedValues {
+			must(c.Any().KV().Put(t.Context(), fmt.Sprint(i), make([]byte, i%2*60_000+1)))
+		}
+		must(c.Any().Admin().Save(t.Context(), path, admin.SaveOptions{}))
+	})
+	return path
+}
+
+// A founder loses power, or also its disk, at each write. It needs only a restart.
+func TestCrashAtEachWriteOfFounding(t *testing.T) {
+	testenv.SkipIfShort(t)
+	from, abc := saveValues(t), founders
+	all := []firstStart{
+		{name: "manual first founder", founders: abc, victim: "a", isManual: true},
+		{name: "lost disk", founders: abc, victim: "b", losesDisk: true},
+		{name: "all", founders: abc, victim: "a", takesAll: true},
+		{name: "manual lost disk", founders: abc, victim: "c", isManual: true, losesDisk: true},
+		{name: "lost disk of the first founder", founders: abc, victim: "a", losesDisk: true},
+		{name: "only founder", founders: abc[:1], victim: "a"},
+	}
+	for _, s := range all[:testenv.ByTier(2, 2, len(all))] {
+		s.from = from
+		t.Run(s.name, func(t *testing.T) {
+			for kind, step := range map[string]int{"raft": testenv.ByTier(3, 3, 1), "store": testenv.ByTier(25, 25, 3)} {
+				for n := 1 + int(testenv.Seed(t)%uint64(step)); s.run(t, crashPoint{kind, n}).hasCrashed; n += step {
+				}
 			}
 		})
 	}
@@ -179,6 +221,7 @@ func (r *crashRun) configure(id string, c *chainmail.Config) {
 	c.RetryJoin = hostAddrs(r.founders...)
 	if slices.Contains(r.founders, id) {
 		c.BootstrapExpect = len(r.founders)
+		c.BootstrapFrom = r.from
 	}
 }
 
@@ -188,8 +231,12 @@ func (r *crashRun) runCommands(ctx context.Context) error {
 	for _, id := range r.founders {
 		voters[id] = chainmailtest.Address(id)
 	}
-	if err := coordinator.Of(r.Node("a")).Bootstrap(ctx, voters, true); err != nil {
+	err := coordinator.Of(r.Node("a")).BootstrapFrom(ctx, voters, membership.Source{Location: r.from}, true)
+	if err != nil {
 		return err
+	}
+	if r.from != "" { // the load goes on without the command
+		return ctx.Err()
 	}
 	if err := r.Node("a").WaitReady(ctx); err != nil {
 		return err
@@ -216,6 +263,10 @@ func (r *crashRun) powerCycle(pause time.Duration) []string {
 	}
 	r.Kill(ids...) // its errors are those of the disks
 	for _, id := range ids {
+		if r.losesDisk {
+			r.disks[id].files = nil
+			r.disks[id].image = vfs.NewCrashableMem()
+		}
 		r.disks[id] = r.disks[id].restore()
 	}
 	time.Sleep(pause)
@@ -228,6 +279,9 @@ func (r *crashRun) checkRing() {
 		change(r.t, r.Node("a"), admin.ChangeRequest{Add: r.joiners})
 	}
 	for i, id := range r.members() {
+		if got := member.Of(r.Node(id)).Store.Totals().Types["kv"].Keys; r.from != "" && got != savedValues {
+			r.t.Errorf("%s: got %d values, want %d", id, got, savedValues)
+		}
 		if got, err := r.Node(id).Counter().Add(waitContext(r.t), "n", 1); got != int64(i+1) {
 			r.t.Errorf("%s: got the count %d and %v, want %d", id, got, err, i+1)
 		}

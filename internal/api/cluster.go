@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -14,6 +15,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/founding"
 	"chainmail/internal/member"
 	"chainmail/internal/status"
 )
@@ -163,6 +165,9 @@ func (h *clusterHandlers) raft(_ context.Context, _ *http.Request, _ NoBody) (co
 type BootstrapRequest struct {
 	Voters   map[string]string `json:"voters"` // id -> host:port of the cluster port
 	IfNeeded bool              `json:"if_needed,omitempty"`
+	// From is a snapshot file or a destination of backups, as the founders find it. The cluster begins with its keys.
+	From string `json:"from,omitempty"`
+	AsOf time.Time `json:"as_of,omitzero"` // chooses the newest backup of From that had ended by then
 }
 
 func (h *clusterHandlers) bootstrap(ctx context.Context, _ *http.Request, q BootstrapRequest) (struct{}, error) {
@@ -170,7 +175,14 @@ func (h *clusterHandlers) bootstrap(ctx context.Context, _ *http.Request, q Boot
 		return struct{}{}, problem("bad-request",
 			`a bootstrap needs "voters": an object that maps each ID to its address`)
 	}
-	err := h.coord.Bootstrap(ctx, q.Voters, q.IfNeeded)
+	from, err := founding.NewSource(q.From, q.AsOf)
+	if err != nil {
+		return struct{}{}, problem("bad-request", `"from": %v`, err)
+	}
+	err = h.coord.BootstrapFrom(ctx, q.Voters, from, q.IfNeeded)
+	if _, isRefused := errors.AsType[*coordinator.Refusal](err); isRefused {
+		return struct{}{}, err
+	}
 	if errors.Is(err, context.DeadlineExceeded) { // the default code would blame a missing leader
 		err = problem("not-ready", "%v", err)
 	}

@@ -131,11 +131,11 @@ func (k *clusterView) updateAddresses(change func(addresses map[string]string)) 
 
 // serves reports whether the latest placement lists this process. Until then, the member owns no keys. Its
 // Raft log may still be catching up, and may list members that were removed long ago.
-func (k *clusterView) serves() bool { return k.listedBy(k.Placement()) }
+func (k *clusterView) serves() bool { return k.IsListedIn(k.Placement()) }
 
-// listedBy reports whether placement p lists this very process: this member, with its current
+// IsListedIn reports whether placement p lists this very process: this member, with its current
 // incarnation and start ID.
-func (k *clusterView) listedBy(p *membership.Placement) bool {
+func (k *clusterView) IsListedIn(p *membership.Placement) bool {
 	m, ok := p.Member(k.ID)
 	return ok && k.isSelf(m)
 }
@@ -159,5 +159,5 @@ func (k *clusterView) joined(p *membership.Placement) bool {
 func (k *clusterView) Trusts(id string) bool {
 	p := k.Placement()
 	_, listed := p.Member(id)
-	return listed && k.listedBy(p)
+	return listed && k.IsListedIn(p)
 }

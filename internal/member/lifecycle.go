@@ -321,7 +321,7 @@ func (l *lifecycle) signOff() {
 	// Wait until the leader has unregistered the member, so that its address is free after Leave.
 	for {
 		p, err := l.Coordinator.LeaderPlacement(ctx)
-		if err != nil || !l.listedBy(p) || !syncx.Sleep(ctx, pollInterval) {
+		if err != nil || !l.IsListedIn(p) || !syncx.Sleep(ctx, pollInterval) {
 			return
 		}
 	}

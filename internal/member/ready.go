@@ -31,7 +31,11 @@ type checks struct {
 // load balancer. Reporter.MayStop tells whether another member may stop.
 func (c *checks) Ready(ctx context.Context) []admin.Check {
 	p := c.Placement()
-	s, err := c.statsAt(ctx, p.Version)
+	version := p.Version
+	if p.IsFounding() { // the engine gets no placement
+		version = 0
+	}
+	s, err := c.statsAt(ctx, version)
 	m, listed := p.Member(c.ID)
 	check := func(name string, ok bool, why string) admin.Check {
 		if ok {
@@ -59,8 +63,8 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	return []admin.Check{
 		check("disk", stalled == "", stalled+" hangs: look at the disk"),
 		check("cluster", p.ClusterID != "", c.unknownText(c.Coordinator.Status().HasState, c.refusedText())),
-		check("registered", listed && c.isSelf(m) && s.Registered && !c.IsOut(), c.unlistedText()),
-		check("engine", err == nil && s.Version >= p.Version, fmt.Sprintf("the engine is at version %d of %d", s.Version, p.Version)),
+		check("registered", listed && c.isSelf(m) && (s.Registered || p.IsFounding()) && !c.IsOut(), c.unlistedText()),
+		check("engine", err == nil && s.Version >= version, fmt.Sprintf("the engine is at version %d of %d", s.Version, p.Version)),
 		check("quorum", c.reachesQuorum(p), "this member cannot reach a majority of the replicas of any key; see: cluster members"),
 		check("filled", err == nil && isFilled && len(p.Base) > 0, unfilledText(p)),
 		check("serving", isServing, notServing),
@@ -91,6 +95,9 @@ func (c *checks) reachesQuorum(p *membership.Placement) bool {
 // unfilledText explains, for the readiness check "filled", why this member does not hold its
 // ranges yet.
 func unfilledText(p *membership.Placement) string {
+	if p.IsFounding() {
+		return p.FoundingProgress()
+	}
 	for _, id := range p.Founders {
 		if _, registered := p.Member(id); !registered {
 			return fmt.Sprintf("the first ring waits for member %s to register; "+

@@ -62,7 +62,7 @@ func (k *timekeeper) run() {
 		}
 		waiting := k.Clock.takeWaiting()
 		// Until this process is listed, its placement may have a ring of long ago.
-		if p := k.Placement(); k.listedBy(p) && len(p.Base) > 0 {
+		if p := k.Placement(); k.IsListedIn(p) && len(p.Base) > 0 {
 			k.compare(p)
 		}
 		if k.ctx.Err() != nil {

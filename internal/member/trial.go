@@ -123,6 +123,14 @@ func (t *trial) noteWritten(k protocol.Key, pages []protocol.Page, bytes int) {
 	syncx.Signal(t.wake)
 }
 
+// NoteLoad makes the start of this process wait for another pass, because its store was filled from a snapshot.
+func (t *trial) NoteLoad() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.hasDropped = true
+	delete(t.awaited, membership.Starting)
+}
+
 // AwaitTrial waits until all copies that were written so far are tried, and the Raft log has the findings.
 // Later calls for an equal occasion wait for the same round, unless it has failed. Otherwise no call would
 // succeed while steady writes make each round last longer than ctx.
@@ -205,13 +213,13 @@ func (t *trial) runTrial() {
 		}
 		// Before this process has registered, its placement may be old, and the others need not answer it.
 		p = t.Placement()
-		mayBeRefuted := t.listedBy(p) && (!hasPeerFindings || disputes > before)
+		mayBeRefuted := t.IsListedIn(p) && (!hasPeerFindings || disputes > before)
 		// A function that seldom differs may show a refutable dispute in each pass, so only one is repeated.
 		isRepeat = !isRepeat && mayBeRefuted && t.isRefuted(findings)
 		if isRepeat {
 			continue
 		}
-		if t.listedBy(p) && !hasPeerFindings {
+		if t.IsListedIn(p) && !hasPeerFindings {
 			t.tryPeers(findings, p)
 			hasPeerFindings = true
 		}

@@ -107,7 +107,7 @@ func (t *trial) reindex(f *host.Findings, k protocol.Key, pages []protocol.Page,
 		incumbent = membership.Incumbent(p, k.Type, at.Replicas)
 		// A new program that is starting may not have found the difference yet. It would convert key after key.
 		mayConvert := owner.Phase == membership.Serving || incumbent != 0 && (incumbent == t.Code || incumbent == owner.Code)
-		if s := p.BuildOf(b.Type, b.Index); s.Build != b || s.IsRebuilding || !t.listedBy(p) || !mayConvert {
+		if s := p.BuildOf(b.Type, b.Index); s.Build != b || s.IsRebuilding || !t.IsListedIn(p) || !mayConvert {
 			return false
 		}
 		convertErr := d.Convert(ctx, t.Caller, k.Name)

@@ -126,7 +126,7 @@ func Run(ctx context.Context, c Cluster, in *snapshot.Chain, o Options) (Result,
 }
 
 func (r *restorer) isWanted(k snapshot.Key) bool {
-	return !isClaim(k.Type) && (isSelected(k, protocol.Key{Type: r.Type, Name: r.Key}) || isOfAnyActor(k))
+	return !IsClaim(k.Type) && (isSelected(k, protocol.Key{Type: r.Type, Name: r.Key}) || isOfAnyActor(k))
 }
 
 // verify reads the whole snapshot, and then the placement, which may have changed meanwhile.
@@ -141,9 +141,10 @@ func (r *restorer) verify(ctx context.Context) error {
 		isFound = isFound || isSelected(k, protocol.Key{Type: r.Type, Name: r.Key})
 		return r.isWanted(k)
 	}
-	r.summary, err = verify(r.in, r.hasMethod, want, func(keys int) {
-		r.verified = keys
-		r.Progress(keys, 0)
+	r.summary, err = verify(r.in, r.hasMethod, want, func(snapshot.Key) error {
+		r.verified++
+		r.Progress(r.verified, 0)
+		return ctx.Err()
 	})
 	if err != nil {
 		return err
@@ -161,14 +162,7 @@ func (r *restorer) plan() error {
 	if p.ClusterID == "" { // a member that has just started; any snapshot would seem to be of another cluster
 		return member.ErrNoCluster
 	}
-	r.version = s.PageVersion()
-	if s.hasImports {
-		r.version = max(r.version, upgrade.ImportedOutcomes)
-	}
-	if r.version > p.Cluster() {
-		return &VersionError{Want: r.version, Have: p.Cluster()}
-	}
-	if err := r.planTypes(); err != nil {
+	if err := r.planVersionAndTypes(); err != nil {
 		return err
 	}
 	if !r.in.End.WasRestoring(r.Type) {
@@ -199,12 +193,19 @@ func (r *restorer) plan() error {
 	return nil
 }
 
-// isWhole reports whether all keys of the saved cluster are restored. Each cluster has the built-in types, so a
-// snapshot that lacks one is a selection, even if it is too old to say so.
-func (r *restorer) isWhole() bool {
-	saved := r.summary.SavedTypes
-	return r.Type == "" && !r.summary.IsSelection && slices.Contains(saved, kinds.KV) && slices.Contains(saved, kinds.Counter)
+func (r *restorer) planVersionAndTypes() error {
+	r.version = r.summary.PageVersion()
+	if r.summary.hasImports {
+		r.version = max(r.version, upgrade.ImportedOutcomes)
+	}
+	if have := r.placement.Cluster(); r.version > have {
+		return &VersionError{Want: r.version, Have: have}
+	}
+	return r.planTypes()
 }
+
+// isWhole reports whether all keys of the saved cluster are restored.
+func (r *restorer) isWhole() bool { return r.Type == "" && r.summary.IsWhole() }
 
 // planTypes finds the saved types that no member has, and those of them that the cluster has never had.
 func (r *restorer) planTypes() error {

@@ -80,9 +80,12 @@ func passOf(k snapshot.Key) pass {
 	return actorPass
 }
 
-// isClaim reports whether the keys of a type are the claims of unique values. Older snapshots contain them. They
+// IsSegment reports whether a saved key is a segment of a log or of a topic.
+func IsSegment(k snapshot.Key) bool { return passOf(k) == segmentPass }
+
+// IsClaim reports whether the keys of a type are the claims of unique values. Older snapshots contain them. They
 // are made again when the restored keys are indexed.
-func isClaim(typ string) bool { return strings.HasSuffix(typ, membership.ClaimSuffix) }
+func IsClaim(typ string) bool { return strings.HasSuffix(typ, membership.ClaimSuffix) }
 
 // actorType returns the type for which typ has the records or segments, or else typ.
 func actorType(typ string) string {

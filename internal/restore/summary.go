@@ -10,6 +10,7 @@ import (
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/dedup"
 	"chainmail/internal/actors/due"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/snapshot"
 )
 
@@ -89,23 +90,29 @@ func (s *Summary) clusters() []string { return append(slices.Clip(s.Origins), s.
 // Verify reads and checks a whole snapshot. Its error is a *ReadError. progress is called for each key.
 func Verify(in *snapshot.Chain, progress func(keys int)) (*Summary, error) {
 	// Without a cluster, runs and cron jobs stay as they are. That changes no count of keys.
-	return verify(in, func(_, _ string) bool { return false }, func(snapshot.Key) bool { return true }, progress)
+	keys := 0
+	return verify(in, func(_, _ string) bool { return false }, func(snapshot.Key) bool { return true }, func(snapshot.Key) error {
+		keys++
+		progress(keys)
+		return nil
+	})
 }
 
-// verify is like Verify, but converts the keys for a cluster, and counts only those that are wanted.
-func verify(in *snapshot.Chain, hasMethod snapshot.HasMethod, want func(snapshot.Key) bool, progress func(keys int),
+// verify is like Verify, but converts the keys for a cluster, and counts only those that are wanted. It passes
+// each key to visit, and returns its error.
+func verify(in *snapshot.Chain, hasMethod snapshot.HasMethod, want func(snapshot.Key) bool, visit func(snapshot.Key) error,
 ) (*Summary, error) {
 	s := &Summary{Head: in.Head, Types: []TypeSummary{}, Restoring: in.End.Restoring}
-	keys := 0
 	for k, err := range in.Converted(hasMethod) {
 		if err == nil {
-			err = checkName(k)
+			err = checkKey(k)
 		}
 		if err != nil {
 			return nil, &ReadError{err}
 		}
-		keys++
-		progress(keys)
+		if err := visit(k); err != nil {
+			return nil, err
+		}
 		if want(k) {
 			s.Add(k)
 		}
@@ -113,11 +120,18 @@ func verify(in *snapshot.Chain, hasMethod snapshot.HasMethod, want func(snapshot
 	return s, nil
 }
 
-// checkName returns an error if no cluster can have saved a key with this name.
-func checkName(k snapshot.Key) error {
+// checkKey returns an error if no cluster can have saved a key.
+func checkKey(k snapshot.Key) error {
 	if name := keyOf(k).Actor().Name; name == "" || len(name) > protocol.DefaultName || len(k.Type) > calls.MaxMethodBytes {
 		return fmt.Errorf("%w: the key %.64q of the type %.64q has a name of %d bytes, and a type of %d",
 			snapshot.ErrDamaged, k.Key, k.Type, len(name), len(k.Type))
+	}
+	size := 0
+	for name, data := range k.Pages {
+		size += protocol.PageSize(name, data)
+		if !kinds.MayBeSaved(name) || size > protocol.MaxKeyBytes {
+			return fmt.Errorf("%w: the key %.64q of the type %.64q has the page %.64q, or too many bytes", snapshot.ErrDamaged, k.Key, k.Type, name)
+		}
 	}
 	return nil
 }

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"chainmail/engine/protocol"
+	"chainmail/internal/actors/kinds"
 	"chainmail/internal/upgrade"
 )
 
@@ -30,6 +32,8 @@ type Head struct {
 	IsSelection bool `json:"selection,omitempty"`
 	// Replicas has the replica counts of the saved types, as in the placement. Older files lack it.
 	Replicas map[string]int `json:"replicas,omitempty"`
+	// Indexes has the builds of each type's indexes as the keys mark them, unless one is being rebuilt. Older files lack it.
+	Indexes map[string]protocol.IndexSet `json:"indexes,omitempty"`
 	// Uncoordinated is set if the cluster had no leader. The keys may then disagree on which durable
 	// messages have run, so a restore can lose or repeat some.
 	Uncoordinated bool  `json:"uncoordinated,omitempty"`
@@ -44,6 +48,12 @@ type Head struct {
 
 // PageVersion returns the cluster version that a cluster must have to store the snapshot's pages.
 func (h Head) PageVersion() int { return max(h.ClusterVersion, 1) }
+
+// IsWhole reports whether the snapshot has all types of its cluster. Each cluster has the built-in types, so a
+// snapshot that lacks one is a selection, even if it is too old to say so.
+func (h Head) IsWhole() bool {
+	return !h.IsSelection && slices.Contains(h.SavedTypes, kinds.KV) && slices.Contains(h.SavedTypes, kinds.Counter)
+}
 
 // hasIndex reports whether the file has an index, and so replaces whole buckets of its base.
 func (h Head) hasIndex() bool { return h.PageVersion() >= upgrade.BucketDigests }

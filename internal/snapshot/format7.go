@@ -58,10 +58,15 @@ var (
 // HasMethod reports whether the members of a cluster have registered a method for a type.
 type HasMethod func(typ, method string) bool
 
+// MayHaveFormat7 reports whether the pages may be those of store format 7.
+func (h Head) MayHaveFormat7() bool {
+	return h.ClusterVersion == 0 && !slices.Contains(h.SavedTypes, protocol.OutcomeType)
+}
+
 // Converted is like Keys, but yields the keys as a restore must write them to a cluster, and in no
 // order. It ends with ErrVersion if a key cannot be converted.
 func (c *Chain) Converted(hasMethod HasMethod) iter.Seq2[Key, error] {
-	if c.ClusterVersion != 0 || slices.Contains(c.SavedTypes, protocol.OutcomeType) {
+	if !c.MayHaveFormat7() {
 		return c.Keys()
 	}
 	return func(yield func(Key, error) bool) {

@@ -69,6 +69,7 @@ func NewSaver(p membership.Placement, o SaveOptions) (*Saver, error) {
 	h.Origins = p.Delivery.Origins
 	h.Replicas = maps.Clone(p.Replicas)
 	maps.DeleteFunc(h.Replicas, func(typ string, _ int) bool { return !slices.Contains(h.SavedTypes, typ) })
+	h.Indexes = indexSets(&p, h.SavedTypes)
 	for _, m := range p.Base {
 		h.Members = append(h.Members, m.ID)
 	}

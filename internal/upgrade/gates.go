@@ -161,3 +161,7 @@ const HeldPromises = 5
 // BucketSums is the cluster version from which a Probe and a Prepare have the sum of their key's bucket. An older
 // member could not decode them.
 const BucketSums = 5
+
+// Founding is the cluster version from which a cluster can begin with the keys of a snapshot. An older member would
+// form an empty one.
+const Founding = 5

@@ -27,17 +27,16 @@ type SanitizingStore struct {
 	log        hclog.Logger
 	skip       []uint64 // Config.SkipEntries
 	skipped    *atomic.Uint64
-	lastLogged *atomic.Uint64 // index of the last skipped entry that was logged
+	lastLogged *atomic.Uint64          // index of the last skipped entry that was logged
+	note       *atomic.Pointer[[]byte] // see SetNote
 }
 
 func newSanitizingStore(s raft.LogStore, log hclog.Logger, skip []uint64) SanitizingStore {
-	return SanitizingStore{s, log, skip, new(atomic.Uint64), new(atomic.Uint64)}
+	return SanitizingStore{s, log, skip, new(atomic.Uint64), new(atomic.Uint64), new(atomic.Pointer[[]byte])}
 }
 
 // Skipped returns the number of entries that were replaced by no-ops.
 func (s SanitizingStore) Skipped() uint64 { return s.skipped.Load() }
-
-func (s SanitizingStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs appends entries to the Raft log. It first deletes all existing entries if there is a
 // gap between them and the new ones. That happens after Raft has installed a snapshot, which

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,7 +24,9 @@ import (
 	"chainmail/engine/store/pebble"
 	_ "chainmail/engine/store/postgres" // for TestPostgresDumpOpens
 	"chainmail/integration/internal/stored/shop"
+	"chainmail/internal/founding"
 	"chainmail/internal/process"
+	"chainmail/internal/snapshot"
 	"chainmail/internal/test/pgtest"
 	"chainmail/internal/test/testenv"
 	"chainmail/ring"
@@ -82,6 +85,40 @@ func testRestore(t *testing.T, file string, values map[string]string, logs saved
 	})
 }
 
+func TestSnapshotsFoundCluster(t *testing.T) {
+	testenv.SkipIfShort(t)
+	forEach(t, ofTier(writers), func(t *testing.T, release process.Release) {
+		dir, facts := extract(t, release, "pebble")
+		path := filepath.Join(dir, "incremental.snap")
+		if release == format7 {
+			in, err := snapshot.Open(path)
+			must(t, err)
+			defer in.Close()
+			if err := founding.CheckHead(in); err == nil || !strings.Contains(err.Error(), "cluster snapshot restore") {
+				t.Errorf("got %v, want an error that names the restore", err)
+			}
+			return
+		}
+		checkFounded(startNew(t, facts, func(cfg *chainmail.Config) { cfg.BootstrapFrom = path }))
+	})
+}
+
+func TestSnapshotFoundsClusterInPostgres(t *testing.T) {
+	postgres := pgtest.StartInGate(t)
+	dir, facts := extract(t, process.Releases[len(process.Releases)-1], "pebble")
+	checkFounded(startNew(t, facts, func(cfg *chainmail.Config) {
+		cfg.BootstrapFrom = filepath.Join(dir, "incremental.snap")
+		cfg.Store = chainmail.StorePostgres
+		cfg.StoreDSN = postgres.DSN()
+	}))
+}
+
+func checkFounded(c *cluster) {
+	c.checkStored(valuesAfter)
+	c.checkLogs(logsAfter)
+	c.finishWork()
+}
+
 // A generator that ran under an older cluster version would leave the newest format untested.
 func TestSnapshotsHaveFormatOfTheirRelease(t *testing.T) {
 	forEach(t, writers, func(t *testing.T, release process.Release) {
@@ -100,13 +137,18 @@ func TestSnapshotsHaveFormatOfTheirRelease(t *testing.T) {
 // startEmpty forms a new cluster, into which to restore a snapshot.
 func startEmpty(t *testing.T, facts shop.Facts, types []actor.Registered) *cluster {
 	t.Helper()
+	return startNew(t, facts, func(cfg *chainmail.Config) { cfg.Types = types })
+}
+
+func startNew(t *testing.T, facts shop.Facts, edit func(*chainmail.Config)) *cluster {
+	t.Helper()
 	c := start(t, t.TempDir(), facts, func(cfg *chainmail.Config) {
-		cfg.Types = types
 		cfg.Store = chainmail.StoreMemory
 		cfg.BootstrapExpect = len(members)
 		for _, id := range members {
 			cfg.RetryJoin = append(cfg.RetryJoin, chainmailtest.Address(id))
 		}
+		edit(cfg)
 	})
 	c.awaitReady()
 	return c

@@ -59,6 +59,7 @@
 //	workflows.go     a workflow in two programs
 //	invoices.go      one whose programs rename a step, and differ in the fields of a result
 //	indexes.go       indexes, a change feed and a watcher of all keys
+//	founding.go      a cluster that is founded from that snapshot, while its founders crash and lose their disks
 //	chats.go         a log that is trimmed, redacted, deleted and restored, and its segments
 //	followers.go     its followers and readers
 //	releases.go      programs that differ in their schema, indexes and messages

@@ -65,11 +65,12 @@ func (w *world) restoreIntoNewCluster() {
 		}
 	}
 	defer w.net.Kill(m.host)
+	isReduced := r.IntN(2) == 0
 	n, err := w.net.Start(m.host, func(c *chainmail.Config) {
 		w.configureSole(m, c)
 		c.Store = chainmail.StoreMemory
 		c.Limits = chainmail.Limits{State: c.Limits.State}
-		if r.IntN(4) > 0 {
+		if isReduced {
 			c.Types = drawReducedTypes(r, m.program.schema)
 		}
 	})
@@ -96,6 +97,10 @@ func (w *world) restoreIntoNewCluster() {
 	}
 	w.retry("compare the new cluster", time.Minute, func(ctx context.Context) error { return w.compareKiosks(ctx, n) })
 	w.checkMessages(n)
+	if isReduced {
+		n = nil
+	}
+	w.foundNewCluster(old, n, m.program)
 }
 
 // compareKiosks returns an error unless the cluster of n has the kiosks of the old snapshot. They never expire.

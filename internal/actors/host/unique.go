@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"chainmail/coordinator/membership"
@@ -140,6 +141,24 @@ func parseClaim(b []byte) (claim, error) {
 }
 
 func claimName(index, value string) string { return index + "/" + value }
+
+// claimFields is the type of any claim, for its fields alone.
+var claimFields = sync.OnceValue(func() *Type { return newClaimType(&Type{Name: "any"}) })
+
+// ClaimKey returns the key of the claim on a protocol.Term of a type.
+func ClaimKey(typ, term string) protocol.Key {
+	return protocol.Key{Type: typ + membership.ClaimSuffix, Name: claimName(protocol.ParseTerm(term))}
+}
+
+// ClaimPages returns the changes that store a new claim.
+func ClaimPages(holder, token string) ([]protocol.Change, error) {
+	s, err := claimFields().load(protocol.Pages{})
+	if err != nil {
+		return nil, err
+	}
+	*s.ptr.Interface().(*claim) = claim{Holder: holder, Token: token}
+	return s.takeChanges(nil)
+}
 
 // claim reserves a value of a unique index for this actor's key, and fails if another key has it.
 // It returns the random ID (claim.Token) with which the claim is later released.
@@ -299,11 +318,11 @@ func (h *Host) releases(e *protocol.Execute, changes []protocol.Change) (all []m
 	}
 	d, after := h.types[e.Key.Type], kinds.PagesAfter(e.State.Under(protocol.TermPrefix, ""), changes)
 	for p := range e.State.Under(protocol.TermPrefix, "") {
-		index, value := protocol.ParseTerm(p.Name[len(protocol.TermPrefix):])
+		term := p.Name[len(protocol.TermPrefix):]
+		index, _ := protocol.ParseTerm(term)
 		isUnique := len(p.Data) > 0 || d != nil && d.Index(index) != nil && d.Index(index).IsUnique
 		if _, stays := after[p.Name]; !stays && isUnique && h.cfg.Caller.Known(e.Key.Type+membership.ClaimSuffix) {
-			to := protocol.Key{Type: e.Key.Type + membership.ClaimSuffix, Name: claimName(index, value)}
-			all = append(all, messages.Message{To: to, Method: releaseMethod, Body: p.Data})
+			all = append(all, messages.Message{To: ClaimKey(e.Key.Type, term), Method: releaseMethod, Body: p.Data})
 		}
 	}
 	return all

@@ -110,13 +110,16 @@ func ParseRestore(body []byte) (pages []protocol.Page, o RestoreOptions, ok bool
 		p := protocol.Page{Name: r.Text(), Data: r.Bytes()}
 		size += protocol.PageSize(p.Name, p.Data) // checked here, because tiny pages take much memory
 		isInOrder := len(pages) == 0 || pages[len(pages)-1].Name < p.Name
-		if p.Name == "" || protocol.IsDedupPage(p.Name) || !isInOrder || size > protocol.MaxKeyBytes {
+		if !MayBeSaved(p.Name) || !isInOrder || size > protocol.MaxKeyBytes {
 			r.Fail()
 		}
 		pages = append(pages, p)
 	}
 	return pages, o, !r.Bad() && len(pages) > 0
 }
+
+// MayBeSaved reports whether a snapshot may have a page with this name.
+func MayBeSaved(page string) bool { return page != "" && !protocol.IsDedupPage(page) }
 
 // Restore is the restore of one key to the pages from a snapshot.
 //
@@ -143,8 +146,13 @@ func NewRestore(e *protocol.Execute, now due.Wall) (Restore, error) {
 	if !ok {
 		return Restore{}, protocol.Errorf(protocol.AppInvalid, "the message does not contain the pages of a snapshot")
 	}
+	return RestoreTo(e, pages, o, now), nil
+}
+
+// RestoreTo returns the restore of the key of e to valid pages, which it takes over.
+func RestoreTo(e *protocol.Execute, pages []protocol.Page, o RestoreOptions, now due.Wall) Restore {
 	saved := protocol.NewPages(slices.DeleteFunc(pages, func(p protocol.Page) bool { return IsIndexPage(p.Name) }))
-	return Restore{RestoreOptions: o, Saved: saved, Live: e.State, Now: now, e: e}, nil
+	return Restore{RestoreOptions: o, Saved: saved, Live: e.State, Now: now, e: e}
 }
 
 // Run returns the outcome of the restore.

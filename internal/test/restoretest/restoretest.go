@@ -5,6 +5,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"chainmail/internal/actors/calls"
@@ -47,6 +49,23 @@ func Run(ctx context.Context, node calls.Holder, keys []snapshot.Key, o restore.
 
 // Chain returns a whole snapshot of the cluster of node that contains the keys.
 func Chain(node calls.Holder, keys []snapshot.Key) (*snapshot.Chain, error) {
+	content, err := encode(node, keys)
+	if err != nil {
+		return nil, err
+	}
+	return snapshot.OpenFile(file{bytes.NewReader(content)}, "test")
+}
+
+// WriteFile is like Chain, but writes the snapshot to a path, and creates its directory.
+func WriteFile(node calls.Holder, keys []snapshot.Key, path string) error {
+	content, err := encode(node, keys)
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, content, 0o600))
+}
+
+func encode(node calls.Holder, keys []snapshot.Key) ([]byte, error) {
 	p := member.Of(node).Placement()
 	if p.ClusterID == "" { // the member has just started, and its snapshot would pass for that of another cluster
 		return nil, member.ErrNoCluster
@@ -59,10 +78,8 @@ func Chain(node calls.Holder, keys []snapshot.Key) (*snapshot.Chain, error) {
 	page.Keys = slices.SortedFunc(slices.Values(keys), snapshot.Compare)
 	var b bytes.Buffer
 	w := snapshot.NewWriter(&b, saver.Head, nil)
-	if err := errors.Join(w.Write(&page), w.Close()); err != nil {
-		return nil, err
-	}
-	return snapshot.OpenFile(file{bytes.NewReader(b.Bytes())}, "test")
+	err = errors.Join(w.Write(&page), w.Close())
+	return b.Bytes(), err
 }
 
 type file struct{ *bytes.Reader }

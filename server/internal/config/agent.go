@@ -18,6 +18,7 @@ import (
 	"chainmail"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/rows"
 	"chainmail/internal/textio"
 	"chainmail/ring"
 )
@@ -53,6 +54,7 @@ func (f *File) Agent() (Agent, error) {
 			NodeID: f.NodeID, ClusterName: f.ClusterName, DataDir: f.DataDir, Zone: f.Zone, Weight: f.Weight,
 			BindAddr: net.JoinHostPort(f.bindHost(), strconv.Itoa(f.Ports.Cluster)), Advertise: f.Advertise,
 			BootstrapExpect: f.Server.BootstrapExpect, RetryJoin: f.Server.RetryJoin, NonVoter: f.Server.NonVoter,
+			BootstrapFrom: f.Server.BootstrapFrom, BootstrapAsOf: p.instant("server.bootstrap_as_of", f.Server.BootstrapAsOf),
 			IdempotencyRetention: p.duration("idempotency_retention", f.IdempotencyRetention),
 			Replicas:             f.Ring.Replicas,
 			Membership: chainmail.Membership{
@@ -248,6 +250,14 @@ func (p *parser) duration(key, value string) time.Duration {
 		p.err = fmt.Errorf("%s is %q; write a duration, for example 5s, 100ms, 2m or 7d", key, value)
 	}
 	return d
+}
+
+func (p *parser) instant(key, value string) time.Time {
+	t, ok := rows.ParseInstant(value)
+	if !ok && value != "" && p.err == nil {
+		p.err = fmt.Errorf("%s is %q; write a time with its zone, for example 2027-01-05T14:00:00Z", key, value)
+	}
+	return t
 }
 
 // backup parses the block backup. A zero in chainmail.Backup would select the default.

@@ -49,6 +49,8 @@ type Ports struct {
 // Server configures how the agent finds its cluster.
 type Server struct {
 	BootstrapExpect int      `hcl:"bootstrap_expect,optional"`
+	BootstrapFrom   string   `hcl:"bootstrap_from,optional"`
+	BootstrapAsOf   string   `hcl:"bootstrap_as_of,optional"`
 	RetryJoin       []string `hcl:"retry_join,optional"`
 	NonVoter        bool     `hcl:"non_voter,optional"`
 }

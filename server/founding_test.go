@@ -1,0 +1,88 @@
+package server
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"chainmail"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+)
+
+// saveOld starts three new members, and returns the snapshot of another cluster.
+func (a *agents) saveOld() string {
+	a.start("old", nil)
+	a.expect("old", "bootstrap --voter old=old:1", exitOK)
+	a.expect("old", "kv put greeting hello", exitOK)
+	file := filepath.Join(a.t.TempDir(), "old.snap")
+	a.expect("old", "snapshot save "+file, exitOK)
+	for _, id := range []string{"n1", "n2", "n3"} {
+		a.start(id, nil)
+	}
+	return file
+}
+
+// The same members go through all mistakes, and must still begin with the snapshot afterwards.
+func TestBootstrapFromSurvivesMistakes(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		file := a.saveOld()
+		content, _ := os.ReadFile(file)
+		content[len(content)/3] ^= 1
+		if err := os.WriteFile(file+".damaged", content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		from := bootstrapThree + " --from "
+		a.expect("n1", bootstrapThree+" --from=", exitUsage, "--from is empty")
+		a.expect("n1", bootstrapThree+" --as-of 2h", exitUsage, "no destination")
+		a.expect("n1", from+"-", exitUsage, "standard input")
+		a.expect("n1", from+"s3://key:secret@bucket", exitUsage, "credentials")
+		a.expect("n1", from+file+".typo", exitFailed, "no such file", "nothing is loaded")
+		a.expect("n2", "status --wait-ready --timeout 3s", exitGaveUp, "cannot use the snapshot")
+		a.expect("n2", "change apply --add n1 --yes --timeout 3s", exitUnhealthy, "no ring yet")
+		a.expect("n2", bootstrapThree+" --if-needed --timeout 3s", exitGaveUp, "cannot use the snapshot")
+		a.expect("n2", from+file+".damaged", exitFailed, "damaged")
+		a.expect("n3", from+file+" --as-of 2h", exitFailed, "not a directory")
+		a.expect("n3", from+filepath.Dir(file), exitFailed, "no scheduled backups")
+		a.expect("n1", from+file, exitOK, "has begun with 1 key from "+file)
+		a.expect("n2", "kv get greeting", exitOK, "hello")
+		a.expect("n2", from+file, exitConflict)
+		a.expect("n2", from+file+" --if-needed", exitOK)
+	})
+}
+
+func TestBootstrapGivesUpSnapshotThatCannotBeUsed(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		file := a.saveOld()
+		a.expect("n1", bootstrapThree+" --from "+file+".typo", exitFailed)
+		a.expect("n1", bootstrapThree, exitOK)
+		a.expect("n1", "snapshot restore "+file, exitOK, "1 key restored")
+	})
+}
+
+func TestFounderWaitsForItsFile(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		file := a.saveOld()
+		n1, _ := a.nodes.Load("n1")
+		log := coordinator.Of(n1.(*chainmail.Node))
+		moved := make(chan error)
+		go func() { // between the verification and the loads
+			err := log.Await(t.Context(), func(p *membership.Placement) bool { return p.Founding.IsPlanned() })
+			if err == nil {
+				err = os.Rename(file, file+".away")
+			}
+			moved <- err
+		}()
+		a.expect("n1", bootstrapThree+" --from "+file, exitFailed, "each founder must find", "keeps trying")
+		if err := <-moved; err != nil {
+			t.Fatal(err)
+		}
+		a.expect("n1", bootstrapThree, exitFailed, "load "+file+" already")
+		a.expect("n1", bootstrapThree+" --from "+file+".away", exitFailed, "load "+file+" already")
+		if err := os.Rename(file+".away", file); err != nil {
+			t.Fatal(err)
+		}
+		a.expect("n2", bootstrapThree+" --from "+file, exitOK)
+		a.expect("n3", "kv get greeting", exitOK, "hello")
+	})
+}
