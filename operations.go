@@ -44,12 +44,15 @@ func (o operator) Restore(ctx context.Context, from string, opt admin.RestoreOpt
 	if opt.Key != "" && opt.Type == "" { // the restore would take all keys
 		return admin.Restored{}, errorx.Errorf(ErrBadInput, "the key %q needs a type", opt.Key)
 	}
+	if opt.Key != "" && opt.Prefix != "" {
+		return admin.Restored{}, errorx.Errorf(ErrBadInput, "the key %q cannot be combined with a prefix", opt.Key)
+	}
 	in, err := backup.Open(ctx, from, backup.OpenOptions{AsOf: opt.AsOf})
 	if err != nil {
 		return admin.Restored{}, classify(err)
 	}
 	defer in.Close()
-	options := restore.Options{Type: opt.Type, Key: opt.Key, Overwrite: opt.Overwrite, DryRun: opt.DryRun}
+	options := restore.Options{Type: opt.Type, Key: opt.Key, Prefix: opt.Prefix, Overwrite: opt.Overwrite, DryRun: opt.DryRun}
 	r, err := restore.Run(ctx, restore.OnMember(o.n.self, o.Limits().Queued), in.Chain, options)
 	if refusal, ok := errors.AsType[*restore.RefusedError](err); ok {
 		err = fmt.Errorf("%w; %s", err, refusal.Remedy)
@@ -62,14 +65,16 @@ func (o operator) Restore(ctx context.Context, from string, opt admin.RestoreOpt
 func (o operator) Export(ctx context.Context, typ string, w io.Writer, opt admin.ExportOptions) (admin.Exported, error) {
 	cluster := transfer.Member{Self: o.n.self}
 	out := rows.ToLines(w)
-	if opt.CSV {
+	if opt.CSV || opt.NoFormulaGuard {
 		columns, err := cluster.Columns(ctx, typ)
 		if err != nil {
 			return admin.Exported{}, err
 		}
-		out = rows.ToTable(w, columns)
+		layout := rows.LayoutOf(columns)
+		layout.IsUnguarded = opt.NoFormulaGuard
+		out = rows.ToTable(w, layout)
 	}
-	return transfer.Export(out, transfer.Rows(ctx, cluster, typ, opt.Prefix))
+	return transfer.Export(out, transfer.Rows(ctx, cluster, typ, transfer.FirstQuery(opt.Prefix, opt.After, opt.ByToken)))
 }
 
 func (o operator) Import(ctx context.Context, typ string, r io.Reader, opt admin.ImportOptions) (admin.Imported, error) {
@@ -79,15 +84,12 @@ func (o operator) Import(ctx context.Context, typ string, r io.Reader, opt admin
 	if err != nil {
 		return admin.Imported{}, err
 	}
+	format := rows.Format{Key: opt.KeyColumn, IsCSV: opt.CSV, Encoding: opt.Encoding, Header: opt.Header, Columns: opt.Columns,
+		Null: opt.Null, Separator: opt.Separator, Decimal: opt.Decimal}
 	var notes []string
-	in := rows.Input{Reader: contextReader{ctx, r}, Name: x.Name, Key: opt.KeyColumn,
-		Note: func(text string) { notes = append(notes, text) }, Progress: func(int) {}}
-	var spool *transfer.Spool
-	if opt.CSV || opt.KeyColumn != "" {
-		spool, err = in.Table(columns)
-	} else {
-		spool, err = in.Lines()
-	}
+	in := rows.Input{Reader: contextReader{ctx, r}, Name: x.Name, Format: format,
+		Note: func(text string) { notes = append(notes, importFlags.Replace(text)) }, Progress: func(int) {}}
+	spool, err := in.States(columns)
 	if err != nil {
 		return admin.Imported{Notes: notes}, errorx.WithCause(errors.New(importFlags.Replace(err.Error())), classify(err))
 	}
@@ -98,7 +100,9 @@ func (o operator) Import(ctx context.Context, typ string, r io.Reader, opt admin
 }
 
 // importFlags turns the flags in the advice of package rows into options.
-var importFlags = strings.NewReplacer("with --key", "with ImportOptions.KeyColumn", "leave out --key", "leave out ImportOptions.KeyColumn",
+var importFlags = strings.NewReplacer("--key", "ImportOptions.KeyColumn", "--encoding", "ImportOptions.Encoding",
+	"--header", "ImportOptions.Header", "--columns", "ImportOptions.Columns", "--null", "ImportOptions.Null",
+	"--separator", "ImportOptions.Separator", "--decimal", "ImportOptions.Decimal",
 	`"actors import" reads with --csv`, "needs ImportOptions.CSV")
 
 // contextReader ends with its context.
@@ -141,7 +145,7 @@ func classify(err error) error {
 	return err
 }
 
-var badInputs = []error{save.ErrOptions, save.ErrExists, save.ErrNoBase, snapshot.ErrBaseVersion, restore.ErrNotInSnapshot,
+var badInputs = []error{rows.ErrFormat, save.ErrOptions, save.ErrExists, save.ErrNoBase, snapshot.ErrBaseVersion, restore.ErrNotInSnapshot,
 	backup.ErrLocation, backup.ErrNoBackups, backup.ErrAmbiguous, backup.ErrOneFile, backup.ErrFuture, backup.ErrTooEarly, backup.ErrClock}
 
 func has[E error](err error) bool {

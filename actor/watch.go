@@ -103,13 +103,32 @@ type Entry[S any] struct {
 // together they are not a snapshot. An error without a key ends the iteration; it is rpc.ErrUnavailable if a majority
 // of the replicas of some keys does not answer. For permissions and interceptors, a listing is a watch.
 func (t *Type[S]) List(ctx context.Context, a Asker, prefix string) iter.Seq2[Entry[S], error] {
+	return t.ListAfter(ctx, a, prefix, "")
+}
+
+// ListAfter is like List, but continues after the given key, which need not exist. With "", it begins with the first.
+func (t *Type[S]) ListAfter(ctx context.Context, a Asker, prefix, after string) iter.Seq2[Entry[S], error] {
+	return t.entries(ctx, a, calls.ListQuery{Type: t.d.Name, Prefix: prefix, After: after})
+}
+
+// Scan is like ListAfter for all keys, in the order of their tokens on the ring. That order looks random, but never
+// changes, so a scan can be resumed at any later time with the last key that it has yielded.
+//
+// Scan takes a fraction of the time of List, if the type has a large part of the cluster's keys. It passes those of
+// all other types, so List is faster for a type with less than about a tenth. The member that gets the call needs
+// Chainmail 0.7.0; an earlier one answers with rpc.ErrRejected.
+func (t *Type[S]) Scan(ctx context.Context, a Asker, after string) iter.Seq2[Entry[S], error] {
+	return t.entries(ctx, a, calls.ListQuery{Type: t.d.Name, After: after, IsByToken: true})
+}
+
+func (t *Type[S]) entries(ctx context.Context, a Asker, q calls.ListQuery) iter.Seq2[Entry[S], error] {
 	return func(yield func(Entry[S], error) bool) {
-		list(ctx, a, t.d, prefix, func(x raw.Item, state any, err error) bool { return yield(newEntry[S](x, state), err) })
+		list(ctx, a, t.d, q, func(x raw.Item, state any, err error) bool { return yield(newEntry[S](x, state), err) })
 	}
 }
 
-func list(ctx context.Context, a Asker, d *host.Type, prefix string, yield func(x raw.Item, state any, err error) bool) {
-	for x, err := range calls.List(ctx, calls.Of(a), calls.ListQuery{Type: d.Name, Prefix: prefix}) {
+func list(ctx context.Context, a Asker, d *host.Type, q calls.ListQuery, yield func(x raw.Item, state any, err error) bool) {
+	for x, err := range calls.List(ctx, calls.Of(a), q) {
 		if err != nil {
 			yield(raw.Item{}, nil, err)
 			return

@@ -24,6 +24,7 @@ type RestoreOptions struct {
 	AsOf      time.Time
 	Type      string // only the keys of this actor type
 	Key       string // only this key of Type
+	Prefix    string // only the keys that begin with it, in Type or in all types but topics
 	Overwrite bool   // also replace the keys that have another state now
 	DryRun    bool   // change nothing, and only report what would happen
 }

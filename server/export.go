@@ -17,14 +17,17 @@ func actorsExportCmd(c *cli) *cobra.Command {
 	cmd := newCommand("export TYPE", cobra.ExactArgs(1), "Write all states of a type, with their logs, as JSON Lines or CSV")
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	isCSV := cmd.Flags().Bool("csv", false, "write CSV; implied by an output file whose name ends with .csv")
+	isUnguarded := cmd.Flags().Bool("no-formula-guard", false, "write CSV for a database: without the ' before text that a spreadsheet would run")
 	x := c.addExportFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return x.run(cmd, args[0], func(ctx context.Context, cl *api.Client, to io.Writer) (transfer.Writer, error) {
-			if !*isCSV && !hasCSVName(x.file) {
+			if !*isCSV && !*isUnguarded && !hasCSVName(x.file) {
 				return rows.ToLines(to), nil
 			}
 			columns, err := cl.Columns(ctx, args[0])
-			return rows.ToTable(to, columns), err
+			layout := rows.LayoutOf(columns)
+			layout.IsUnguarded = *isUnguarded
+			return rows.ToTable(to, layout), err
 		})
 	}
 	return cmd
@@ -47,12 +50,14 @@ func kvExportCmd(c *cli) *cobra.Command {
 // export has the flags of a command that exports a type.
 type export struct {
 	*cli
-	prefix, file string
+	prefix, after, order, file string
 }
 
 func (c *cli) addExportFlags(cmd *cobra.Command) *export {
 	x := &export{cli: c}
 	cmd.Flags().StringVar(&x.prefix, "prefix", "", "only keys with this prefix")
+	cmd.Flags().StringVar(&x.order, "order", "key", "the order of the rows: key, or token, which is faster for a large type")
+	cmd.Flags().StringVar(&x.after, "after", "", "continue after this `KEY`, the last whole one of an export in the same order")
 	cmd.Flags().StringVar(&x.file, "output", stdio, "output file; -: standard output")
 	c.addTimeoutFlag(cmd, bulkTimeout)
 	return x
@@ -60,6 +65,9 @@ func (c *cli) addExportFlags(cmd *cobra.Command) *export {
 
 // run exports a type with the writer that open returns.
 func (x *export) run(cmd *cobra.Command, typ string, open func(context.Context, *api.Client, io.Writer) (transfer.Writer, error)) error {
+	if x.order != "key" && x.order != "token" {
+		return usage("--order is %q; write key or token", x.order)
+	}
 	if x.file != stdio {
 		ctx, done := interruptible(cmd.Context()) // so that the unfinished file is removed
 		defer done()
@@ -77,7 +85,8 @@ func (x *export) run(cmd *cobra.Command, typ string, open func(context.Context, 
 }
 
 func (x *export) copyRows(ctx context.Context, cl *api.Client, typ string, out transfer.Writer) error {
-	total, err := transfer.Export(&shownWriter{Writer: out, export: x}, transfer.Rows(ctx, cl, typ, x.prefix))
+	first := transfer.FirstQuery(x.prefix, x.after, x.order == "token")
+	total, err := transfer.Export(&shownWriter{Writer: out, export: x}, transfer.Rows(ctx, cl, typ, first))
 	if err != nil {
 		return err
 	}

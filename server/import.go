@@ -44,52 +44,64 @@ type imported struct {
 func actorsImportCmd(c *cli) *cobra.Command {
 	cmd := newCommand("import TYPE FILE", cobra.ExactArgs(2), "Store the states in a file of JSON Lines or CSV")
 	cmd.ValidArgsFunction = c.complete(typeArg)
-	isCSV := cmd.Flags().Bool("csv", false, "the file is CSV; implied by --key, and by a name that ends with .csv")
-	key := cmd.Flags().String("key", "", `the column with the keys, unless it is "_key"`)
+	f := addFormatFlags(cmd, `the column or field with the keys, or the number of that column; an export needs none`)
+	cmd.Flags().BoolVar(&f.IsCSV, "csv", false, "the file is CSV; implied by a name that ends with .csv, and by --key unless it contains JSON")
+	cmd.Flags().StringVar(&f.Decimal, "decimal", "", "the decimal `MARK` of numbers, point or comma; default: each column must show it")
 	overwrite := cmd.Flags().Bool("overwrite", false, "also replace the keys that exist")
 	dryRun := cmd.Flags().Bool("dry-run", false, "only check the file")
 	c.addTimeoutFlag(cmd, transfer.BatchTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		x := transfer.Import{Type: args[0], Keep: !*overwrite, DryRun: *dryRun}
-		read := rows.Input.Lines
-		if *isCSV || *key != "" || hasCSVName(args[1]) {
-			var columns []schema.Column
-			err := c.walk(cmd, func(ctx context.Context, cl *api.Client) (err error) {
-				columns, err = cl.Columns(ctx, x.Type)
-				return err
-			})
-			if err != nil {
-				return err
-			}
-			read = func(in rows.Input) (*transfer.Spool, error) { return in.Table(columns) }
+		f.IsCSV = f.IsCSV || hasCSVName(args[1])
+		var columns []schema.Column
+		err := c.walk(cmd, func(ctx context.Context, cl *api.Client) (err error) {
+			columns, err = cl.Columns(ctx, x.Type)
+			return err
+		})
+		if err != nil {
+			return err
 		}
-		return c.importFile(cmd.Context(), x, args[1], *key, read)
+		return c.importFile(cmd.Context(), x, args[1], *f, func(in rows.Input) (*transfer.Spool, error) { return in.States(columns) })
 	}
 	return cmd
 }
 
 func kvImportCmd(c *cli) *cobra.Command {
 	cmd := newCommand("import FILE", cobra.ExactArgs(1),
-		"Store what kv export has written; or, with --key, each row of a CSV file as a JSON object")
-	key := cmd.Flags().String("key", "", "the file is CSV, and this column contains the keys")
+		"Store what kv export has written; or, with --key, each row of CSV or JSON Lines as a JSON object")
+	f := addFormatFlags(cmd, "the column or field with the keys, or the number of that column")
 	c.addTimeoutFlag(cmd, transfer.BatchTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return c.importFile(cmd.Context(), transfer.Import{Type: kinds.KV}, args[0], *key, rows.Input.Values)
+		return c.importFile(cmd.Context(), transfer.Import{Type: kinds.KV}, args[0], *f, rows.Input.Values)
 	}
 	return cmd
 }
 
+// addFormatFlags adds the flags by which a user states what a file is.
+func addFormatFlags(cmd *cobra.Command, keyUsage string) *rows.Format {
+	f, flags := new(rows.Format), cmd.Flags()
+	flags.StringVar(&f.Key, "key", "", keyUsage)
+	flags.StringVar(&f.Encoding, "encoding", "", "the `NAME` of the file's encoding, such as windows-1252; default: UTF-8")
+	flags.StringSliceVar(&f.Header, "header", nil, "the `NAMES` of the columns of a CSV file without a header, as in id,name")
+	flags.StringSliceVar(&f.Columns, "columns", nil, "read only the key and the columns with these `NAMES`, as in name,price")
+	flags.StringArrayVar(&f.Null, "null", nil, "the `TEXT` that stands for no value, such as NULL; may be repeated")
+	flags.StringVar(&f.Separator, "separator", "", "the `MARK` between the cells of CSV: a comma, a semicolon, | or tab; default: it is found")
+	return f
+}
+
 func hasCSVName(path string) bool { return strings.EqualFold(filepath.Ext(path), ".csv") }
 
-// importFile reads the whole file at path, and then runs x. key names the key column of a CSV file.
-func (c *cli) importFile(ctx context.Context, x transfer.Import, path, key string, read func(rows.Input) (*transfer.Spool, error)) error {
+// importFile reads the whole file at path, and then runs x.
+func (c *cli) importFile(ctx context.Context, x transfer.Import, path string, f rows.Format,
+	read func(rows.Input) (*transfer.Spool, error),
+) error {
 	began := time.Now()
 	in, name, err := c.openInput(path)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	spool, err := read(rows.Input{Reader: in, Name: name, Key: key,
+	spool, err := read(rows.Input{Reader: in, Name: name, Format: f,
 		Note:     func(text string) { c.say("%s: %s", name, text) },
 		Progress: func(n int) { c.progress("%d rows read so far", n) }})
 	if err != nil {
@@ -148,6 +160,9 @@ func (c *cli) importError(err error) error {
 
 // badRows is like badInput. Of several faults, it prints all but the last.
 func (c *cli) badRows(err error) error {
+	if errors.Is(err, rows.ErrFormat) {
+		return usage("%v", err)
+	}
 	if faults, ok := errors.AsType[transfer.Faults](err); ok {
 		for _, fault := range faults[:len(faults)-1] {
 			c.say("%s", oneLine(fault.Error()))

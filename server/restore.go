@@ -35,6 +35,7 @@ func snapshotRestoreCmd(c *cli) *cobra.Command {
 		"Saved messages and runs go on by themselves only if a whole snapshot is restored into a new cluster.\n" +
 		"DESTINATION is the directory or the s3://BUCKET/PREFIX of scheduled backups."
 	o := restore.Options{Progress: c.restoreProgress}
+	cmd.Flags().StringVar(&o.Prefix, "prefix", "", "only the keys that begin with this, such as those of a tenant, in all types or in TYPE")
 	cmd.Flags().BoolVar(&o.Overwrite, "overwrite", false, "also replace the state of keys whose state differs now")
 	cmd.Flags().BoolVar(&o.DryRun, "plan", false, "dry run: name the keys that would be replaced or kept, without changing anything")
 	c.addYesFlag(cmd)
@@ -43,6 +44,10 @@ func snapshotRestoreCmd(c *cli) *cobra.Command {
 		only := slices.Concat(args[1:], []string{"", ""})
 		o.Type = only[0]
 		o.Key = only[1]
+		// Elsewhere an empty prefix stands for all keys. Here, a variable that is not set would restore everything.
+		if cmd.Flags().Changed("prefix") && (o.Prefix == "" || o.Key != "") {
+			return usage("--prefix is empty, or comes with a KEY; give it a value, or leave it out")
+		}
 		// A cluster that does not answer is noticed before a long download.
 		if err := c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			_, err := c.placement(ctx, cl)
@@ -192,6 +197,9 @@ func restoreError(err error, file string, r restore.Result, o restore.Options) e
 		return fail(exitFailed, hint, "%w", err)
 	case errors.As(err, new(*restore.ReadError)):
 		return badSnapshot(err)
+	case errors.Is(err, restore.ErrNotInSnapshot) && o.Prefix != "":
+		return fail(exitUsage, "check the prefix; keys that were deleted are only in earlier snapshots",
+			"%s contains no such key that begins with %q", file, o.Prefix)
 	case errors.Is(err, restore.ErrNotInSnapshot):
 		return fail(exitUsage, "check the name; a key that was deleted is only in earlier snapshots",
 			"%s does not contain %s", file, strings.TrimSuffix(o.Type+"/"+o.Key, "/"))

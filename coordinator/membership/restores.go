@@ -17,6 +17,8 @@ type RunningRestore struct {
 	Key   string   `json:"key,omitempty" since:"4"`   // of the only type; "" stands for all
 	Began int64    `json:"began,omitempty" since:"4"` // Unix time in milliseconds
 
+	// Prefix limits the pause to the keys of Types whose names begin with it.
+	Prefix string `json:"prefix,omitempty" since:"5"`
 	// Continues is the ID of the snapshot if its saved work goes on by itself after the restore, or else "".
 	Continues string `json:"continues,omitempty" since:"5"`
 	// NewTypes has the saved types that the cluster must register, with their replica counts as in Type. They are
@@ -38,6 +40,8 @@ const maxRestores = 256
 func (r RunningRestore) String() string {
 	types := plural.List(r.Types, ", ")
 	switch {
+	case r.Prefix != "":
+		return "the keys with one prefix in " + RunningRestore{Types: r.Types}.String()
 	case len(r.Types) == 0:
 		return "all types"
 	case len(r.Types) > 1:
@@ -50,7 +54,7 @@ func (r RunningRestore) String() string {
 
 // HasSameKeys reports whether r and o pause the same keys.
 func (r RunningRestore) HasSameKeys(o RunningRestore) bool {
-	return slices.Equal(r.Types, o.Types) && r.Key == o.Key
+	return slices.Equal(r.Types, o.Types) && r.Key == o.Key && r.Prefix == o.Prefix
 }
 
 // HasRestore reports whether the restore with the given ID has its pause.
@@ -88,6 +92,8 @@ func (p *draft) beginRestore(r RunningRestore, at int64) Result {
 		return invalid("the restore ID is %d bytes; 1 to %d are allowed", len(r.ID), maxRunningID)
 	case r.Key != "" && len(r.Types) != 1:
 		return invalid("the restore of a key names %d types; name one", len(r.Types))
+	case r.Prefix != "" && (r.Key != "" || len(r.Types) == 0):
+		return invalid("the restore of a prefix names a key, or no type")
 	case len(others) >= maxRestores:
 		return invalid("%d restores are running or were interrupted; finish some first", len(others))
 	case len(r.Continues) > maxRunningID || slices.ContainsFunc(r.Origins, func(id string) bool { return len(id) > maxRunningID }):
@@ -130,7 +136,7 @@ func (d *Delivery) View() view.Delivery {
 	for _, r := range d.Restores {
 		v.Paused = v.Paused || len(r.Types) == 0
 		for _, typ := range r.Types {
-			v.PausedKeys = append(v.PausedKeys, view.PausedKeys{Type: typ, Name: r.Key})
+			v.PausedKeys = append(v.PausedKeys, view.PausedKeys{Type: typ, Name: r.Key, Prefix: r.Prefix})
 		}
 	}
 	return v

@@ -408,7 +408,9 @@ var (
 		summary: "A page of the whole states of a type, and of the entries of their logs. " +
 			`Types other than kv and counter need the "operate" right`,
 		query: []parameter{prefixParameter, optional("after", "string",
-			`The "next" value of the previous page.`), timeoutParameter},
+			`The "next" value of the previous page.`), optional("order", "string",
+			`"key", which is the default, or "token", which is faster for a large type. A page may then have no rows.`),
+			timeoutParameter},
 	})
 	importRows = jsonRoute((*actorHandlers).importRows, route{
 		pattern: "POST /v1/import/{type}", name: "importValues", right: Write, tag: keysTag,

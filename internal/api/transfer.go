@@ -52,7 +52,11 @@ func (h *actorHandlers) exportRows(ctx context.Context, r *http.Request, _ NoBod
 	ctx, release := scan.WithPermit(ctx, &h.long.budget.Listings)
 	defer release()
 	query := r.URL.Query()
-	page, err := t.Export(ctx, transfer.Query{Prefix: query.Get("prefix"), After: query.Get("after")})
+	order := query.Get("order")
+	if order != "" && order != "key" && order != "token" {
+		return transfer.RowPage{}, problem("bad-request", `"order" is %.64q; write "key" or "token"`, order)
+	}
+	page, err := t.Export(ctx, transfer.Query{Prefix: query.Get("prefix"), After: query.Get("after"), IsByToken: order == "token"})
 	return page, listHints.apply(transferProblem(err))
 }
 
@@ -130,7 +134,11 @@ func (c *Client) Columns(ctx context.Context, typ string) ([]schema.Column, erro
 
 // ExportPage implements transfer.Cluster.
 func (c *Client) ExportPage(ctx context.Context, typ string, q transfer.Query) (page transfer.RowPage, err error) {
-	to := exportRows.At(typ).Query(url.Values{"prefix": {q.Prefix}, "after": {q.After}})
+	query := url.Values{"prefix": {q.Prefix}, "after": {q.After}}
+	if q.IsByToken { // a member before 0.7.0 refuses the parameter
+		query.Set("order", "token")
+	}
+	to := exportRows.At(typ).Query(query)
 	err = c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) (err error) {
 		page, err = to.Call(ctx, c, nil)
 		return err

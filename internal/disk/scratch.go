@@ -50,6 +50,9 @@ func (s *Scratch) WriteAt(p []byte, offset int64) (int, error) {
 	case end > maxScratchMemoryBytes:
 		return 0, scratchError(s.createErr)
 	}
+	if int(end) > cap(s.memory) { // append alone would copy small writes five times over
+		s.memory = append(make([]byte, 0, min(2*end, maxScratchMemoryBytes)), s.memory...)
+	}
 	s.memory = append(s.memory, make([]byte, max(int(end)-len(s.memory), 0))...)
 	return copy(s.memory[offset:], p), nil
 }

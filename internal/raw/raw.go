@@ -20,6 +20,8 @@ type ListQuery struct {
 type ListPage struct {
 	Items []Item
 	More  bool // there are more keys after the last item
+	// NextToken is where a listing by token continues, if the page has More but no Items.
+	NextToken uint64
 }
 
 // Item is one key in a listing, with its state.

@@ -9,7 +9,7 @@ import (
 )
 
 var (
-	// ErrNotInSnapshot means that the snapshot lacks the selected type or key.
+	// ErrNotInSnapshot means that the snapshot lacks the selected type, key or prefix.
 	ErrNotInSnapshot = errors.New("the snapshot does not contain the type or key")
 	// ErrPauseEnded means that a restore has lost its pause, and may write no more.
 	ErrPauseEnded = errors.New("an operator has resumed delivery, or another restore of the same keys has begun")

@@ -40,7 +40,7 @@ func (r *restorer) planPause() *Pause {
 	isOneWrite := r.Key != "" && !s.hasImports && !s.hasPass[segmentPass] && !r.bringsWork() && len(r.newTypes) == 0
 	isShared := p.Cluster() < upgrade.RestorePauses
 	// Topics must learn of it even if the snapshot is empty, because the other cluster may have published later.
-	isForeign := p.ClusterID != s.Cluster && r.Key == "" && p.Cluster() >= upgrade.Histories
+	isForeign := p.ClusterID != s.Cluster && r.Key == "" && r.Prefix == "" && p.Cluster() >= upgrade.Histories
 	switch {
 	case isOneWrite || len(s.Types) == 0 && !isForeign:
 		return nil
@@ -59,6 +59,9 @@ func (r *restorer) planPause() *Pause {
 	// The Raft log takes only UTF-8. For any other name, the whole type is paused.
 	if slices.Equal(keys.Types, []string{r.Type}) && utf8.ValidString(r.Key) {
 		keys.Key = r.Key
+	}
+	if len(keys.Types) > 0 && utf8.ValidString(r.Prefix) && p.Cluster() >= upgrade.PausedPrefixes {
+		keys.Prefix = r.Prefix
 	}
 	return &Pause{RunningRestore: keys}
 }

@@ -32,6 +32,7 @@ type Cluster interface {
 // Options say what Run restores.
 type Options struct {
 	Type, Key string // "" stands for all
+	Prefix    string // of the names of keys, without a Key; topics have none, so it selects nothing of them
 	Overwrite bool   // also replace the keys that have another state
 	DryRun    bool   // change nothing; Result.Kept then also has the keys that Overwrite would replace
 	// Progress gets the numbers of keys that were verified and sent, unless it is nil. It is not called concurrently.
@@ -126,7 +127,11 @@ func Run(ctx context.Context, c Cluster, in *snapshot.Chain, o Options) (Result,
 }
 
 func (r *restorer) isWanted(k snapshot.Key) bool {
-	return !IsClaim(k.Type) && (isSelected(k, protocol.Key{Type: r.Type, Name: r.Key}) || isOfAnyActor(k))
+	return !IsClaim(k.Type) && (r.isSelected(k) || isOfAnyActor(k))
+}
+
+func (r *restorer) isSelected(k snapshot.Key) bool {
+	return isSelected(k, protocol.Key{Type: r.Type, Name: r.Key}) && (r.Prefix == "" || hasPrefix(k, r.Prefix, r.hasMethod))
 }
 
 // verify reads the whole snapshot, and then the placement, which may have changed meanwhile.
@@ -136,9 +141,9 @@ func (r *restorer) verify(ctx context.Context) error {
 		return err
 	}
 	r.hasMethod = func(typ, method string) bool { return len(p.Knowing(typ, method)) > 0 }
-	isFound := r.Type == ""
+	isFound := r.Type == "" && r.Prefix == ""
 	want := func(k snapshot.Key) bool {
-		isFound = isFound || isSelected(k, protocol.Key{Type: r.Type, Name: r.Key})
+		isFound = isFound || r.isSelected(k)
 		return r.isWanted(k)
 	}
 	r.summary, err = verify(r.in, r.hasMethod, want, func(snapshot.Key) error {
@@ -164,6 +169,10 @@ func (r *restorer) plan() error {
 	}
 	if err := r.planVersionAndTypes(); err != nil {
 		return err
+	}
+	if r.Prefix != "" && s.needsRecords { // their names have only a hash of that of the actor
+		return &RefusedError{Reason: "some of the keys have outcomes from cluster version 1, which no prefix selects",
+			Remedy: "restore them by their types and names"}
 	}
 	if !r.in.End.WasRestoring(r.Type) {
 		s.Restoring = nil
@@ -205,7 +214,7 @@ func (r *restorer) planVersionAndTypes() error {
 }
 
 // isWhole reports whether all keys of the saved cluster are restored.
-func (r *restorer) isWhole() bool { return r.Type == "" && r.summary.IsWhole() }
+func (r *restorer) isWhole() bool { return r.Type == "" && r.Prefix == "" && r.summary.IsWhole() }
 
 // planTypes finds the saved types that no member has, and those of them that the cluster has never had.
 func (r *restorer) planTypes() error {

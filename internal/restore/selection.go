@@ -38,6 +38,21 @@ func isSelected(k snapshot.Key, actor protocol.Key) bool {
 	return isNamed(keyOf(k)) || isNamed(keyOf(k).Actor()) || isSegment || isOldRecord || isPending && isNamed(receiver)
 }
 
+// hasPrefix reports whether a saved key is, or belongs to, an actor whose name begins with prefix.
+func hasPrefix(k snapshot.Key, prefix string, hasMethod snapshot.HasMethod) bool {
+	actor := keyOf(k).Actor()
+	if receiver, isPending := pendingCall(k); isPending {
+		actor = receiver
+	} else if protocol.IsSegmentType(k.Type) {
+		actor.Name = logs.SegmentOwner(k.Pages)
+	}
+	if actor.Type == protocol.OutcomeType || !strings.HasPrefix(actor.Name, prefix) {
+		return false
+	}
+	isTopic := hasMethod(actor.Type, "subscribe") && hasMethod(actor.Type, "seek") || logs.IsOfTopic(keyOf(k), k.Pages)
+	return !isTopic
+}
+
 // isOfAnyActor reports whether k is an imported outcome. That does not name its actor, so it may be that of a
 // selected one.
 func isOfAnyActor(k snapshot.Key) bool {

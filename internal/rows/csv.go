@@ -18,14 +18,19 @@ type CSV struct {
 	Key     int      // index of the key column
 
 	records
+	format    Format
 	header    []string // the cells of the header, also those of columns that are left out
 	positions []int    // of Columns in header
+	skipped   []int    // the positions of the columns that Format.Columns leaves out
 	width     int      // the number of cells in each row; 0 before the first row
 	widthLine int      // the line of the first row
 	notes     []string
 	trimmed   occurrences // rows with spaces around cells
 	repeats   occurrences // of the header
 	rounded   occurrences // keys that match roundedNumber
+	escaped   occurrences // cells that match backslashEscape
+	multiline occurrences // rows with line ends within cells
+	converted occurrences // those of them whose line ends have become LF
 	lastKey   sample      // of the row that Next has returned last
 }
 
@@ -46,16 +51,15 @@ func (o occurrences) String() string {
 	return fmt.Sprintf("line %d and %d more", o.first, o.count-1)
 }
 
-// NewCSV reads a file for kv up to its header. name is the file name for error messages, and key names the
-// key column.
-func NewCSV(r io.Reader, name, key string) (*CSV, error) {
-	c, err := openCSV(r, name, key, maxKVRecordBytes)
+// NewCSV reads a file for kv up to its header. name is the file name for error messages.
+func NewCSV(r io.Reader, name string, f Format) (*CSV, error) {
+	c, err := openCSV(r, name, f, maxKVRecordBytes)
 	if err != nil {
 		return nil, err
 	}
 	// The key is the only name of which the wanted letter case is known. The others follow it.
 	written := c.Columns[c.Key]
-	if strings.TrimSpace(written) == strings.TrimSpace(key) || key != strings.ToLower(key) {
+	if strings.TrimSpace(written) == strings.TrimSpace(f.Key) || f.Key != strings.ToLower(f.Key) || !isSameName(written, f.Key) {
 		return c, nil
 	}
 	c.notes = append(c.notes, fmt.Sprintf("the names of columns are put in lower case, like the key; "+
@@ -63,11 +67,11 @@ func NewCSV(r io.Reader, name, key string) (*CSV, error) {
 	for i := range c.header {
 		c.header[i] = strings.ToLower(c.header[i])
 	}
-	return c, c.nameColumns(key)
+	return c, c.nameColumns()
 }
 
 // openCSV reads r up to its header. A record may have maxBytes.
-func openCSV(r io.Reader, name, key string, maxBytes int) (*CSV, error) {
+func openCSV(r io.Reader, name string, f Format, maxBytes int) (*CSV, error) {
 	start, err := io.ReadAll(io.LimitReader(r, maxStartBytes))
 	if err != nil {
 		return nil, err
@@ -76,11 +80,15 @@ func openCSV(r io.Reader, name, key string, maxBytes int) (*CSV, error) {
 	if len(start) == maxStartBytes { // after its end, a terminal would wait for another one
 		whole = io.MultiReader(whole, r)
 	}
-	h, err := findHeader(start, name, key)
+	find := findHeader
+	if len(f.Header) > 0 || f.keyPosition() > 0 {
+		find = findHeaderByShape
+	}
+	h, err := find(start, name, f)
 	if err != nil {
 		return nil, err
 	}
-	c := &CSV{records: newRecords(whole, name, h.separator, maxBytes)}
+	c := &CSV{records: newRecords(whole, name, h.separator, maxBytes), format: f, header: slices.Clone(f.Header)}
 	for c.line < h.line {
 		if c.header, err = c.next(); err != nil && !errors.Is(err, errQuote) {
 			return nil, err
@@ -89,32 +97,43 @@ func openCSV(r io.Reader, name, key string, maxBytes int) (*CSV, error) {
 	if h.line > 1 {
 		c.notes = append(c.notes, fmt.Sprintf("the header is in line %d; what is above it is skipped", h.line))
 	}
-	return c, c.nameColumns(key)
+	if h.line > 0 && f.keyPosition() > 0 { // without a header, the first row would be lost
+		c.notes = append(c.notes, fmt.Sprintf("line %d names the columns, and the keys are in column %d; if the file has no "+
+			"header, name them with --header", h.line, f.keyIn(c.header)+1))
+	}
+	return c, c.nameColumns()
 }
 
 // nameColumns sets the columns from the header.
-func (c *CSV) nameColumns(key string) error {
-	names := c.header
-	for names[len(names)-1] == "" && len(names) > 1 {
+func (c *CSV) nameColumns() error {
+	names, keyAt := c.header, c.format.keyIn(c.header)
+	for names[len(names)-1] == "" && len(names) > keyAt+1 {
 		names = names[:len(names)-1]
+	}
+	if err := c.format.checkColumns(names); err != nil {
+		return textio.Errorf(c.lines.Name, max(c.line, 1), "%w", err)
 	}
 	c.Columns = nil
 	c.positions = nil
+	c.skipped = nil
 	isSeen := map[string]bool{}
 	for i, name := range names {
-		if isSeen[name] && name != "" {
-			return textio.Errorf(c.lines.Name, c.line, "column %.100q occurs twice; rename one", name)
+		switch {
+		case i == keyAt:
+			c.Key = len(c.Columns)
+		case !c.format.reads(name):
+			c.skipped = append(c.skipped, i)
+			continue
+		case name == "" && (isSeen[name] || names[keyAt] == ""):
+			continue // only one column needs no name, because pandas and R give none to their row labels
 		}
-		// One column needs no name, because pandas and R give none to their row labels.
-		if !isSeen[name] {
-			c.Columns = append(c.Columns, name)
-			c.positions = append(c.positions, i)
+		if isSeen[name] {
+			return textio.Errorf(c.lines.Name, max(c.line, 1), "column %.100q occurs twice; rename one, "+
+				"or read only the others with --columns", name)
 		}
+		c.Columns = append(c.Columns, name)
+		c.positions = append(c.positions, i)
 		isSeen[name] = true
-	}
-	c.Key = slices.IndexFunc(c.Columns, func(name string) bool { return strings.TrimSpace(name) == strings.TrimSpace(key) })
-	if c.Key < 0 {
-		c.Key = slices.IndexFunc(c.Columns, func(name string) bool { return isSameName(name, key) })
 	}
 	return nil
 }
@@ -131,12 +150,9 @@ func (c *CSV) Next() (line int, cells []string, err error) {
 		case c.isHeader(all):
 			c.repeats.add(c.line)
 		default:
-			if c.isTrimmed {
-				c.trimmed.add(c.line)
-			}
 			cells, err := c.pickCells(all)
 			if err == nil {
-				c.observeKey(cells[c.Key])
+				err = c.observeRow(cells)
 			}
 			return c.line, cells, err
 		}
@@ -146,18 +162,62 @@ func (c *CSV) Next() (line int, cells []string, err error) {
 // roundedNumber matches what a spreadsheet makes of an ID of 12 digits or more.
 var roundedNumber = regexp.MustCompile(`^\d([.,]\d+)?E\+0?\d\d$`)
 
-// observeKey keeps what Notes needs of the key of the current row.
-func (c *CSV) observeKey(key string) {
+// observeRow keeps what Notes needs of the current row.
+func (c *CSV) observeRow(cells []string) error {
+	key := cells[c.Key]
+	if c.isNull(c.Key, key) {
+		return textio.Errorf(c.lines.Name, c.line, "the key is %s, which stands for no value", key)
+	}
 	c.lastKey = sample{c.line, key}
 	if roundedNumber.MatchString(key) {
 		c.rounded.add(c.line)
 	}
+	if c.isTrimmed {
+		c.trimmed.add(c.line)
+	}
+	if c.isConverted {
+		c.converted.add(c.line)
+	} else if c.lines.Number > c.line && !c.isExport() {
+		c.multiline.add(c.line)
+	}
+	return nil
+}
+
+// databaseNull is what MySQL and the text format of PostgreSQL write for no value.
+const databaseNull = `\N`
+
+// backslashEscape matches how they write a backslash, a tab or a line end within a text.
+var backslashEscape = regexp.MustCompile(`\\[\\nrt]`)
+
+// isNull reports whether the user has said that the cell of a column in the current row stands for no value.
+func (c *CSV) isNull(column int, cell string) bool {
+	return slices.Contains(c.format.Null, cell) && !c.isQuoted[c.positions[column]]
+}
+
+// checkText returns an error if the cell of a column in the current row may not be meant as the text that it is.
+func (c *CSV) checkText(column int, cell string) error {
+	if !strings.Contains(cell, `\`) || c.isQuoted[c.positions[column]] || c.isExport() {
+		return nil
+	}
+	hasTabs, hasNull := c.separator == "\t", slices.Contains(c.format.Null, databaseNull)
+	switch {
+	case cell == databaseNull && len(c.format.Null) == 0:
+		return fmt.Errorf(`column %q contains \N, which databases write for no value; if that is meant, add --null '\N', `+
+			"and otherwise quote the cell", c.Columns[column])
+	case !backslashEscape.MatchString(cell):
+	case hasTabs && hasNull:
+		return fmt.Errorf("column %q contains %.40q, in which a database may have escaped a character; "+
+			"export the table as CSV, as with COPY ... (FORMAT csv, HEADER)", c.Columns[column], cell)
+	case hasTabs || hasNull:
+		c.escaped.add(c.line)
+	}
+	return nil
 }
 
 // isHeader reports whether a record repeats the header, as in files that were joined. A list of single
 // words may well contain its own heading.
 func (c *CSV) isHeader(all []string) bool {
-	return len(c.Columns) > 1 && slices.EqualFunc(all, c.header, isSameName)
+	return len(c.Columns)+len(c.skipped) > 1 && slices.EqualFunc(all, c.header, isSameName)
 }
 
 // pickCells returns those cells of a record that have a column. The others must be empty.
@@ -167,12 +227,19 @@ func (c *CSV) pickCells(all []string) ([]string, error) {
 		c.width = len(all)
 		c.widthLine = c.line
 	}
-	if needed := c.positions[len(c.positions)-1] + 1; len(all) < needed {
+	needed := c.positions[len(c.positions)-1] + 1
+	if len(c.skipped) > 0 {
+		needed = max(needed, slices.Max(c.skipped)+1)
+	}
+	if len(all) < needed {
 		return nil, textio.Errorf(c.lines.Name, c.line, "the row has too few cells: %d, and the header %d; %s", len(all), needed, hint)
 	}
 	cells := make([]string, len(c.positions))
 	for i, at := range c.positions {
 		cells[i] = all[at]
+		all[at] = ""
+	}
+	for _, at := range c.skipped {
 		all[at] = ""
 	}
 	if at := slices.IndexFunc(all, func(cell string) bool { return cell != "" }); at >= 0 {
@@ -201,6 +268,15 @@ func (c *CSV) Notes() []string {
 	}
 	if c.trimmed.count > 0 {
 		notes = append(notes, fmt.Sprintf("spaces around cells are removed in %v; to keep them, quote the cells", c.trimmed))
+	}
+	if c.converted.count > 0 {
+		notes = append(notes, fmt.Sprintf("line ends within cells are those of the file in %v, and have become LF", c.converted))
+	}
+	if c.multiline.count > 0 {
+		notes = append(notes, fmt.Sprintf("a cell contains a line end in %v", c.multiline))
+	}
+	if c.escaped.count > 0 {
+		notes = append(notes, fmt.Sprintf(`backslashes are stored as they are, also as in \n, in %v`, c.escaped))
 	}
 	if c.rounded.count > 0 {
 		notes = append(notes, fmt.Sprintf("the key in %v looks like a number that a spreadsheet has rounded; "+

@@ -6,11 +6,10 @@ import (
 	"io"
 	"time"
 
-	"chainmail/internal/actors/schema"
 	"chainmail/internal/transfer"
 )
 
-// ToLines returns the Writer of the files that FromLines reads.
+// ToLines returns the Writer of the files that Input.States reads as JSON Lines.
 func ToLines(w io.Writer) transfer.Writer { return linesWriter{bufio.NewWriter(w)} }
 
 type linesWriter struct{ out *bufio.Writer }
@@ -32,10 +31,8 @@ func (w valuesWriter) Write(row *transfer.Row) error {
 	return json.NewEncoder(w.out).Encode(line)
 }
 
-// ToTable returns the Writer of the files that FromTable reads. state has the columns of the rows' states.
-func ToTable(w io.Writer, state []schema.Column) transfer.Writer {
-	return statesWriter{NewTableWriter(w, LayoutOf(state))}
-}
+// ToTable returns the Writer of the files that FromTable reads. l is a result of LayoutOf.
+func ToTable(w io.Writer, l Layout) transfer.Writer { return statesWriter{NewTableWriter(w, l)} }
 
 type statesWriter struct{ *TableWriter }
 

@@ -3,21 +3,25 @@ package rows
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"chainmail/internal/actors/schema"
 )
 
-// field is a column that a typed CSV file has, with what its cells show of their convention.
+// field is a column that a file has, with what its cells show of their convention. Nothing else decides that: a
+// wrong guess would be off by a factor of 1,000, or by months.
 type field struct {
 	column
 	at         int    // index in CSV.Columns
 	quotedName string // as JSON
 
+	isStated bool // the user has named the decimal mark
+	stated   convention
+
 	excluding [2]sample   // by convention, a cell that does not follow it
-	ambiguous sample      // the first cell that has two meanings
-	showing   [2]sample   // by convention, a number that is spelled in no other, such as 2,5 or 1.234.567
-	doubtful  sample      // the first number that is spelled in both, such as 1,234
+	ambiguous sample      // the first cell that is spelled in both conventions, such as 1,234
+	isShown   bool        // a cell is spelled in only one, such as 2,5 or 1.234.567
 	zoneless  occurrences // times without a zone
 	valueless occurrences // cells such as NA
 }
@@ -28,7 +32,17 @@ type sample struct {
 	text string
 }
 
-func newField(c column, at int) *field { return &field{column: c, at: at, quotedName: quote(c.Name)} }
+// decimalMarks has the convention for each value of Format.Decimal.
+var decimalMarks = map[string]convention{".": pointOrMonthFirst, "point": pointOrMonthFirst, ",": commaOrDayFirst, "comma": commaOrDayFirst}
+
+// newField returns the field of a column. decimal is Format.Decimal.
+func newField(c column, at int, decimal string) *field {
+	f := &field{column: c, at: at, quotedName: quote(c.Name)}
+	if c.Kind != schema.Time {
+		f.stated, f.isStated = decimalMarks[decimal]
+	}
+	return f
+}
 
 // jsonBytes estimates the size of a cell in JSON from below, without converting it.
 func (f *field) jsonBytes(text string) int {
@@ -41,14 +55,18 @@ func (f *field) jsonBytes(text string) int {
 	return size
 }
 
-// observe checks a cell that is not empty, in a file with the given separator.
-func (f *field) observe(cell sample, separator string) error {
+// observe checks a cell that is not empty.
+func (f *field) observe(cell sample) error {
 	if f.Kind == schema.Text {
 		return nil
 	}
 	r, err := readCell(f.Kind, cell.text)
 	if err != nil {
 		return fmt.Errorf("column %q contains %.40q, which is %w", f.header, cell.text, err)
+	}
+	if f.isStated && r[f.stated] == "" {
+		return fmt.Errorf("column %q contains %.40q, which is no %s with a decimal %s; see --decimal",
+			f.header, cell.text, f.Kind, [...]string{"point", "comma"}[f.stated])
 	}
 	for i, value := range r {
 		if earlier := f.excluding[1-i]; value == "" && earlier.line > 0 {
@@ -58,73 +76,43 @@ func (f *field) observe(cell sample, separator string) error {
 			f.excluding[i] = cmp.Or(f.excluding[i], cell)
 		}
 	}
-	// Between commas, 1.234 is how programs write a fraction. Otherwise no export could be read back.
-	isPlain := separator == "," && f.Kind == schema.Number && !strings.Contains(cell.text, ",")
-	if r[0] != r[1] && !isPlain {
+	switch spelled := f.spellings(cell.text, r); {
+	case spelled[0] == spelled[1]:
+	case slices.Contains(spelled[:], ""):
+		f.isShown = true
+	default:
 		f.ambiguous = cmp.Or(f.ambiguous, cell)
 	}
 	if f.Kind == schema.Time {
 		if _, _, zone := splitTime(strings.TrimSpace(cell.text)); zone == "" {
 			f.zoneless.add(cell.line)
 		}
-	} else if r[0] != r[1] {
-		f.observeMarks(cell, r)
 	}
 	return nil
 }
 
-// observeMarks notes what the points and commas of a number show. r has its readings.
-func (f *field) observeMarks(cell sample, r readings) {
-	if f.Kind == schema.Integer { // that 2,500 would be a fraction does not show that it is none
-		r = readNumber(strings.TrimSpace(cell.text))
+// spellings is like the readings r of a cell, but includes fractions for an integer. That 2,500 would be a
+// fraction does not show that it is none.
+func (f *field) spellings(text string, r readings) readings {
+	if f.Kind == schema.Integer {
+		return readNumber(strings.TrimSpace(text))
 	}
-	switch {
-	case r[commaOrDayFirst] == "":
-		f.showing[pointOrMonthFirst] = cmp.Or(f.showing[pointOrMonthFirst], cell)
-	case r[pointOrMonthFirst] == "":
-		f.showing[commaOrDayFirst] = cmp.Or(f.showing[commaOrDayFirst], cell)
-	default:
-		f.doubtful = cmp.Or(f.doubtful, cell)
-	}
+	return r
 }
 
-// usualSeparators has, by convention, what spreadsheets put between cells.
-var usualSeparators = [...]string{",", ";"}
-
-// checkSettled returns a cell that still has two meanings after all were observed, and the error for it.
-// shown is like f.showing, for all columns of the file.
-func (f *field) checkSettled(shown [2]sample, separator string) (sample, error) {
-	const fixNumbers = "leave out thousands separators, or write one number with more or fewer than three decimals"
-	if f.ambiguous.line > 0 && f.excluding == [2]sample{} {
-		fix := fixNumbers
-		if f.Kind == schema.Time {
-			fix = "write dates as YYYY-MM-DD"
-		}
-		r, _ := readCell(f.Kind, f.ambiguous.text) // observe has seen no error
-		return f.ambiguous, fmt.Errorf("column %q contains %.40q, which may be %s or %s, "+
-			"and no other row shows which; %s",
-			f.header, f.ambiguous.text, r[0], r[1], fix)
+// checkSettled returns an error if f.ambiguous still has two meanings after all cells were observed.
+func (f *field) checkSettled() error {
+	if f.ambiguous.line == 0 || f.isShown || f.isStated {
+		return nil
 	}
-	if f.doubtful.line == 0 || f.showing != [2]sample{} {
-		return sample{}, nil
+	fix := "say which with --decimal point or --decimal comma"
+	if f.Kind == schema.Time {
+		fix = "write dates as YYYY-MM-DD"
 	}
-	// Only the field's kind or the separator has chosen the convention, so the rest of the file must agree.
-	// A wrong choice would be off by a factor of 1,000.
-	assumed := f.convention()
-	other := shown[1-assumed]
-	isLikely := other.line == 0 && (shown[assumed].line > 0 || separator == usualSeparators[assumed])
-	switch r := readNumber(strings.TrimSpace(f.doubtful.text)); {
-	case isLikely:
-		return sample{}, nil
-	case f.Kind == schema.Integer:
-		return f.doubtful, fmt.Errorf("column %q contains %.40q, which may be a fraction; "+
-			"write only the digits of an integer",
-			f.header, f.doubtful.text)
-	default:
-		return f.doubtful, fmt.Errorf("column %q contains %.40q, which may be %s or %s, "+
-			"because line %d contains %.40q; %s",
-			f.header, f.doubtful.text, r[0], r[1], other.line, other.text, fixNumbers)
-	}
+	r, _ := readCell(f.Kind, f.ambiguous.text) // observe has seen no error
+	r = f.spellings(f.ambiguous.text, r)
+	return fmt.Errorf("column %q contains %.40q, which may be %s or %s, and no other row shows which; %s",
+		f.header, f.ambiguous.text, r[0], r[1], fix)
 }
 
 // notes says what was assumed of the cells, for the user.
@@ -133,7 +121,7 @@ func (f *field) notes() (notes []string) {
 		notes = append(notes, fmt.Sprintf("column %q has no time zone in %v; UTC is used", f.header, f.zoneless))
 	}
 	if f.valueless.count > 0 {
-		notes = append(notes, fmt.Sprintf("column %q contains NA or NULL in %v; that is read as an empty cell",
+		notes = append(notes, fmt.Sprintf(`column %q contains a word such as NA, NULL or \N in %v; that is read as an empty cell`,
 			f.header, f.valueless))
 	}
 	return notes
@@ -141,7 +129,10 @@ func (f *field) notes() (notes []string) {
 
 // convention returns the convention that all cells follow.
 func (f *field) convention() convention {
-	if f.excluding[pointOrMonthFirst].line > 0 {
+	switch {
+	case f.isStated:
+		return f.stated
+	case f.excluding[pointOrMonthFirst].line > 0:
 		return commaOrDayFirst
 	}
 	return pointOrMonthFirst

@@ -45,12 +45,13 @@ func compareHeaders(a, b header) int {
 
 // findHeader returns the header in the start of a CSV file: the first record with a cell that names the key
 // column. That also tells the separator.
-func findHeader(start []byte, name, key string) (header, error) {
+func findHeader(start []byte, name string, f Format) (header, error) {
+	key := cmp.Or(f.Key, keyColumn)
 	var found []header
 	var first []string // the first record with the most cells, for the error
 	var firstLine int
 	var readErr error
-	for _, separator := range separators {
+	for _, separator := range f.separators() {
 		in := newRecords(bytes.NewReader(start), name, separator, maxKVRecordBytes)
 		for above := 0; in.lines.Number < maxHeaderLine; {
 			cells, err := in.next()
@@ -85,18 +86,19 @@ func findHeader(start []byte, name, key string) (header, error) {
 
 // missingHeader returns the error for a file without the key column. first is its first record, if any.
 func missingHeader(name, key string, first []string, line int, readErr error) error {
-	hint := ""
+	hint := "; name another with --key, also by its position, or name the columns of a file without a header with --header"
 	switch {
 	case first == nil && (readErr == nil || errors.Is(readErr, io.EOF)):
 		return fmt.Errorf("%s has no header; it is empty, or has quotes in the middle of cells", name)
 	case first == nil:
 		return readErr
 	case strings.Contains(strings.Join(first, ""), "\x00"):
-		return textio.Errorf(name, line, "the file is binary, or UTF-16 without a byte order mark; save it as CSV in UTF-8")
+		return textio.Errorf(name, line, "the file is binary, or UTF-16 without a byte order mark; save it as CSV in UTF-8, "+
+			"or add --encoding utf-16le")
 	case key == keyColumn:
 		hint = "; name the column of the keys with --key"
 	case strings.HasPrefix(first[0], "{"):
-		hint = "; for a file of JSON objects, leave out --key"
+		hint = "; for a file of JSON objects, leave out the flags of CSV"
 	case len(first) == 1:
 		hint = "; the separator must be a comma, semicolon, tab or |"
 	}

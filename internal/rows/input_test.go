@@ -29,9 +29,10 @@ func TestLargeRowIsRefusedBeforeItIsConverted(t *testing.T) {
 		var err error
 		allocated := testenv.AllocatedBytes(func() {
 			if x.start[0] == '{' {
-				_, err = in.Lines()
+				_, err = in.States(nil)
 			} else {
-				_, err = in.Table([]schema.Column{{Name: "Name", Kind: schema.Text}})
+				in.IsCSV = true
+				_, err = in.States([]schema.Column{{Name: "Name", Kind: schema.Text}})
 			}
 		})
 		if !strings.Contains(fmt.Sprint(err), x.want) || allocated > x.maxMiB*mib {

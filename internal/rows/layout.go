@@ -1,6 +1,7 @@
 package rows
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -20,10 +21,16 @@ import (
 type Layout struct {
 	Extra []schema.Column // the members beside "key", "expires" and "state"
 	State []schema.Column // without any, or if a name is taken, the column _state has the whole state
+	// IsUnguarded lets a TableWriter write formulas as they are. The key column is then unguardedKeyColumn.
+	IsUnguarded bool
 }
 
 // keyColumn has the keys in the files that TableWriter writes.
-const keyColumn = "_key"
+// An import removes the apostrophes before formulas only with that name, so a file without them has another.
+const (
+	keyColumn          = "_key"
+	unguardedKeyColumn = "_id"
+)
 
 // column is a column of a typed CSV file.
 type column struct {
@@ -37,6 +44,9 @@ func (l Layout) columns() (all []column) {
 	outer := []schema.Column{{Name: "key", Kind: schema.Text}, {Name: "expires", Kind: schema.Time}}
 	for _, c := range append(outer, l.Extra...) {
 		all = append(all, column{Column: c, header: "_" + c.Name})
+	}
+	if l.IsUnguarded {
+		all[0].header = unguardedKeyColumn
 	}
 	isTaken := func(field schema.Column) bool {
 		return slices.ContainsFunc(all, func(c column) bool { return c.header == strings.TrimSpace(field.Name) })
@@ -53,6 +63,8 @@ func (l Layout) columns() (all []column) {
 // wordBreaks removes what databases and people put between the words of a name.
 var wordBreaks = strings.NewReplacer("_", "", "-", "", " ", "")
 
+func isSameWords(a, b string) bool { return isSameName(wordBreaks.Replace(a), wordBreaks.Replace(b)) }
+
 // findColumns returns the columns that a cell of the header may mean. An exact match hides the looser ones.
 func findColumns(columns []column, header string) []column {
 	for _, differs := range []func(column) bool{
@@ -60,7 +72,7 @@ func findColumns(columns []column, header string) []column {
 		func(c column) bool { return !isSameName(c.header, header) },
 		// Only for fields, or a column "expires" would set the TTL.
 		func(c column) bool {
-			return !c.isInState || !isSameName(wordBreaks.Replace(c.header), wordBreaks.Replace(header))
+			return !c.isInState || !isSameWords(c.header, header)
 		},
 	} {
 		if found := slices.DeleteFunc(slices.Clone(columns), differs); len(found) > 0 {
@@ -75,4 +87,18 @@ func headersOf(columns []column) (headers []string) {
 		headers = append(headers, c.header)
 	}
 	return headers
+}
+
+// unknownColumns returns the error for the names of columns that no field has.
+func unknownColumns(names []string, columns []column) error {
+	return fmt.Errorf("the type has no fields for the columns %s; rename them, or read only the others with --columns; "+
+		"the columns may be %q", listCells(names), headersOf(columns))
+}
+
+// missingColumns returns the note for fields without a column, if there are any. With --overwrite, they lose their values.
+func missingColumns(columns []column) []string {
+	if len(columns) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("the fields %s have no column, so they become zero", listCells(headersOf(columns)))}
 }

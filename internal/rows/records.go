@@ -40,6 +40,8 @@ type records struct {
 	end       string // its line end; that of the previous record if the file ends without one
 	isTrimmed bool   // spaces were removed around a cell
 	isQuoted  []bool // by cell
+
+	isConverted bool // restoreLineEnds has changed a cell
 }
 
 func newRecords(r io.Reader, name, separator string, maxBytes int) records {
@@ -56,6 +58,7 @@ func (r *records) next() (cells []string, err error) {
 	r.line = r.lines.Number
 	r.bytes = len(rest)
 	r.isTrimmed = false
+	r.isConverted = false
 	r.isQuoted = r.isQuoted[:0]
 	for hasMore := true; hasMore; {
 		if len(cells) == maxCells {
@@ -94,8 +97,9 @@ func (r *records) restoreLineEnds(cells []string) {
 		return
 	}
 	toLF := strings.NewReplacer("\r\n", "\n", r.end, "\n")
-	for i := range cells {
-		cells[i] = toLF.Replace(cells[i])
+	for i, cell := range cells {
+		cells[i] = toLF.Replace(cell)
+		r.isConverted = r.isConverted || cells[i] != cell
 	}
 }
 

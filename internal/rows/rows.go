@@ -2,7 +2,7 @@
 //
 // CSV and JSONLines read records. Table and TableWriter read and write JSON objects as CSV with typed
 // columns. states.go makes rows of these for any actor type, values.go for the simpler files of kv, and
-// export.go writes both. An import begins at Input.
+// export.go writes both. An import begins at Input, and a Format has what the user states about its file.
 // Memory does not grow with the file.
 //
 // A fault in a line is a *textio.Error, and docs/reference/files.md has the rules for users.
@@ -23,7 +23,7 @@ const maxKey = 1 << 10 // the engine's limit
 
 // FromCSV returns the rows of a CSV file as values of kv. Each is a JSON object with a string for each column.
 func FromCSV(in *CSV) iter.Seq2[transfer.Record, error] {
-	fields := map[string]string{}
+	fields := map[string]any{}
 	return Checked(in.lines.Name, kinds.MaxValue, func() (transfer.Record, error) {
 		line, cells, err := in.Next()
 		if err != nil {
@@ -31,6 +31,11 @@ func FromCSV(in *CSV) iter.Seq2[transfer.Record, error] {
 		}
 		for i, name := range in.Columns {
 			fields[name] = cells[i]
+			if in.isNull(i, cells[i]) {
+				fields[name] = nil
+			} else if err := in.checkText(i, cells[i]); err != nil {
+				return transfer.Record{}, textio.Errorf(in.lines.Name, line, "%w", err)
+			}
 		}
 		if fields[""] == "" {
 			delete(fields, "")
@@ -74,7 +79,7 @@ func checkSizes(r *transfer.Record, name string, maxValue int) error {
 
 // Read returns all rows of a CSV file, for callers that need them in memory. key names the key column.
 func Read(r io.Reader, name, key string) (all []transfer.Record, notes []string, err error) {
-	in, err := NewCSV(r, name, key)
+	in, err := NewCSV(r, name, Format{Key: key})
 	if err != nil {
 		return nil, nil, err
 	}

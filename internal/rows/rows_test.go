@@ -72,7 +72,7 @@ func TestCSVNotesRoundedKeys(t *testing.T) {
 }
 
 func TestLinesShowWhereFieldsBelong(t *testing.T) {
-	_, err := transfer.NewSpool(FromLines(strings.NewReader(`{"id":7,"name":"a"}`), "f"), "f", func(int) {})
+	_, err := transfer.NewSpool(fromLines(strings.NewReader(`{"id":7,"name":"a"}`), newSpeller("f", Format{}, nil)), "f", func(int) {})
 	if want := `f:1: unknown field "id"; write {"key": "NAME", "state"`; !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}
@@ -99,7 +99,7 @@ func TestCSVKeepsOrRefuses(t *testing.T) {
 		"":                                     "f has no header",
 		"a;b\n1;2\n":                           `f:1: no column "id" in ["a" "b"]`,
 		"id:b\n":                               "the separator must be",
-		`{"key":1}`:                            "leave out --key",
+		`{"key":1}`:                            "leave out the flags of CSV",
 		"a,b\n1,id\n2,x\n":                     `f:1: no column "id" in ["a" "b"]; line 2 has one`,
 		"id,b,b\n1,2,3\n":                      `f:1: column "b" occurs twice`,
 		"ID,Id\n1,2\n":                         `f:1: column "id" occurs twice`,

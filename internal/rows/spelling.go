@@ -119,6 +119,7 @@ func withoutFraction(number string) string {
 // No layout has a year of two digits, or the name of a zone other than UTC. Both would be guesses.
 var (
 	shortYear    = regexp.MustCompile(`^\d\d?[-/.]\w{1,3}[-/.]\d\d\b`)
+	hourRange    = regexp.MustCompile(` \d\d?:\d\d ?- ?\d\d:\d\d$`) // 10:00-11:00 is seldom a time with a zone
 	dateAndClock = regexp.MustCompile(`^(.+?)(?:(?:T|,? +)(\d{1,2}:\d\d.*))?$`)
 	clockAndZone = regexp.MustCompile(`^(.+?) ?(Z|UTC|GMT|[-+][\d:]+)?$`)
 
@@ -142,6 +143,9 @@ func splitTime(text string) (date, clock, zone string) {
 // readTime takes a time without a zone to be in UTC, and a date to be its midnight.
 func readTime(text string) (r readings) {
 	dateText, clockText, zoneText := splitTime(text)
+	if hourRange.MatchString(text) {
+		return r
+	}
 	clock, hasClock := parseFirst(clockLayouts, cmp.Or(clockText, "00:00:00"))
 	zone, hasZone := parseFirst(zoneLayouts, zoneText)
 	for i := range r {

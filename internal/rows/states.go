@@ -19,11 +19,47 @@ import (
 // This file reads the files of `actors import`. Each row has the JSON of an transfer.Row. That of a log's entry has no
 // Key, because it may share that with other rows.
 
-// FromLines returns the rows of a JSON Lines file. name is the file name for error messages.
-func FromLines(r io.Reader, name string) iter.Seq2[transfer.Record, error] {
-	in := NewJSONLines(r, name, host.MaxRowBytes)
-	in.example = `{"key": "NAME", "state": {"FIELD": VALUE, ...}}, as an export does`
-	return fromRows(name, func(row *transfer.Row) (int, error) { return in.Next(row) })
+// fromLines returns the rows of a JSON Lines file. With a key in its format, each object has only fields.
+func fromLines(r io.Reader, s *speller) iter.Seq2[transfer.Record, error] {
+	in := NewJSONLines(r, s.name, host.MaxRowBytes)
+	in.example = `{"key": "NAME", "state": {"FIELD": VALUE, ...}}, as an export does, or name the field of the keys with --key`
+	next := func(row *transfer.Row) (int, error) { return nextExported(in, s, row) }
+	if s.Key != "" {
+		flat := newFlatReader(in, s.Format)
+		next = func(row *transfer.Row) (int, error) { return nextFlat(flat, s, row) }
+	}
+	return fromRows(s.name, next)
+}
+
+func nextExported(in *JSONLines, s *speller, row *transfer.Row) (int, error) {
+	var spelled struct {
+		transfer.Row
+		Expires spelledTime `json:"expires"`
+	}
+	line, err := in.Next(&spelled)
+	if err != nil {
+		return line, err
+	}
+	*row = spelled.Row
+	row.Expires = spelled.Expires.Time
+	if row.State, err = s.respellState(line, row.State); err != nil {
+		return line, textio.Errorf(s.name, line, "%w", err)
+	}
+	return line, nil
+}
+
+func nextFlat(in *flatReader, s *speller, row *transfer.Row) (int, error) {
+	line, members, keyAt, err := in.next()
+	if err != nil {
+		return line, err
+	}
+	if row.Key, err = keyOf(members[keyAt]); err == nil {
+		row.State, err = s.flatState(line, members, keyAt)
+	}
+	if err != nil {
+		return line, textio.Errorf(s.name, line, "%w", err)
+	}
+	return line, nil
 }
 
 // tableRow is an transfer.Row as a table has it. What most rows lack shares one column.

@@ -27,19 +27,18 @@ type Table struct {
 }
 
 // NewTable reads and checks all of r, and calls progress with the number of rows so far. name is the file
-// name for error messages. key names the key column, and is "" for a file of TableWriter. That column also
-// fills the field of its name, if the state has one. The caller must call Close.
-func NewTable(r io.Reader, name, key string, l Layout, progress func(n int)) (*Table, error) {
+// name for error messages. A file of TableWriter needs no f.Key. The key column also fills the field of its
+// name, unless another column does. The caller must call Close.
+func NewTable(r io.Reader, name string, f Format, l Layout, progress func(n int)) (*Table, error) {
 	t := &Table{}
-	key = cmp.Or(key, keyColumn)
 	copied := io.NewOffsetWriter(&t.storage, 0)
-	err := t.open(io.TeeReader(r, copied), name, key)
+	err := t.open(io.TeeReader(r, copied), name, f)
 	if err == nil {
 		err = t.check(l, progress)
 	}
 	if err == nil {
 		size, _ := copied.Seek(0, io.SeekCurrent) // cannot fail
-		err = t.open(io.NewSectionReader(&t.storage, 0, size), name, key)
+		err = t.open(io.NewSectionReader(&t.storage, 0, size), name, f)
 	}
 	if err != nil {
 		t.Close()
@@ -91,8 +90,8 @@ func (t *Table) Notes() []string { return t.notes }
 func (t *Table) Close() { t.storage.Close() }
 
 // open begins a pass over the file.
-func (t *Table) open(r io.Reader, name, key string) (err error) {
-	t.in, err = openCSV(r, name, key, maxRecordBytes)
+func (t *Table) open(r io.Reader, name string, f Format) (err error) {
+	t.in, err = openCSV(r, name, f, maxRecordBytes)
 	return err
 }
 
@@ -105,13 +104,9 @@ func (t *Table) check(l Layout, progress func(n int)) error {
 	if faults := t.observeRows(progress); len(faults) > 0 {
 		return faults
 	}
-	var shown [2]sample
 	for _, f := range t.fields {
-		shown = [2]sample{cmp.Or(shown[0], f.showing[0]), cmp.Or(shown[1], f.showing[1])}
-	}
-	for _, f := range t.fields {
-		if cell, err := f.checkSettled(shown, t.in.separator); err != nil {
-			return textio.Errorf(name, cell.line, "%w", err)
+		if err := f.checkSettled(); err != nil {
+			return textio.Errorf(name, f.ambiguous.line, "%w", err)
 		}
 		t.notes = append(t.notes, f.notes()...)
 	}
@@ -136,10 +131,14 @@ func (t *Table) observeRows(progress func(n int)) (faults transfer.Faults) {
 				continue
 			}
 			jsonBytes += f.jsonBytes(text)
-			if jsonBytes > host.MaxRowBytes {
+			switch {
+			case jsonBytes > host.MaxRowBytes:
 				err = fmt.Errorf("as JSON, the row exceeds %d bytes", host.MaxRowBytes)
-			} else {
-				err = f.observe(sample{line, text}, t.in.separator)
+			case f.Kind == schema.Text || text == databaseNull:
+				err = t.in.checkText(f.at, text)
+			}
+			if err == nil {
+				err = f.observe(sample{line, text})
 			}
 			if err != nil {
 				faults = append(faults, textio.Errorf(t.in.lines.Name, line, "%w", err))
@@ -154,7 +153,11 @@ func (t *Table) observeRows(progress func(n int)) (faults transfer.Faults) {
 // matchColumns sets the fields from the header.
 func (t *Table) matchColumns(columns []column) error {
 	t.isStateSplit = columns[len(columns)-1].isInState
-	t.fields = []*field{newField(columns[0], t.in.Key)}
+	decimal := t.in.format.Decimal
+	if t.in.isExport() && t.in.separator == "," { // as TableWriter writes it, and spreadsheets with a decimal point
+		decimal = cmp.Or(decimal, "point")
+	}
+	t.fields = []*field{newField(columns[0], t.in.Key, decimal)}
 	columns = columns[1:]
 	isMatched := func(c column) bool {
 		return slices.ContainsFunc(t.fields, func(f *field) bool { return f.column == c })
@@ -164,7 +167,7 @@ func (t *Table) matchColumns(columns []column) error {
 		header = t.unescape(header)
 		found := findColumns(columns, header)
 		switch {
-		case at == t.in.Key && (len(found) == 0 || t.in.isExport()):
+		case at == t.in.Key:
 		case header == "":
 			t.notes = append(t.notes, "the column without a name is skipped")
 		case len(found) == 0:
@@ -175,26 +178,28 @@ func (t *Table) matchColumns(columns []column) error {
 		case isMatched(found[0]):
 			return fmt.Errorf("two columns are for %q; delete one", found[0].header)
 		default:
-			t.fields = append(t.fields, newField(found[0], at))
+			t.fields = append(t.fields, newField(found[0], at, decimal))
 		}
 	}
+	if found := findColumns(columns, t.in.Columns[t.in.Key]); len(found) == 1 && !isMatched(found[0]) && !t.in.isExport() {
+		t.fields = slices.Insert(t.fields, 1, newField(found[0], t.in.Key, decimal))
+	}
 	if len(unknown) > 0 {
-		return fmt.Errorf("the type has no fields for the columns %s; rename or delete them; the columns may be %q",
-			listCells(unknown), headersOf(columns))
+		return unknownColumns(unknown, columns)
 	}
-	// With --overwrite, these fields lose their values.
 	missing := slices.DeleteFunc(slices.Clone(columns), func(c column) bool { return !c.isInState || isMatched(c) })
-	if len(missing) > 0 {
-		t.notes = append(t.notes, fmt.Sprintf("the fields %s have no column, so they become zero", listCells(headersOf(missing))))
-	}
+	t.notes = append(t.notes, missingColumns(missing)...)
 	return nil
 }
 
-// noValue is what R, spreadsheets and databases write for a missing number or date.
-var noValue = []string{"NA", "N/A", "#N/A", "n/a", "NULL", "null", `\N`}
+// noValue is what R, pandas, spreadsheets and databases write for a missing number or date.
+var noValue = []string{"NA", "N/A", "#N/A", "n/a", "NULL", "null", "NaN", "nan", databaseNull}
 
 // textOf returns the text for f in the current row, and reports whether it has any.
 func (t *Table) textOf(f *field, cells []string) (text string, isFilled bool) {
+	if t.in.isNull(f.at, cells[f.at]) {
+		return "", false
+	}
 	text = t.unescape(cells[f.at])
 	if f.Kind == schema.Text {
 		return text, text != "" || t.in.isQuoted[t.in.positions[f.at]]

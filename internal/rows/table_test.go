@@ -37,7 +37,7 @@ var people = Layout{State: schema.ColumnsOf(reflect.TypeFor[person]())}
 
 // readTable returns the objects of a typed CSV file and its notes, or its error.
 func readTable(src, key string, l Layout) (objects []string, notes string, err error) {
-	table, err := NewTable(strings.NewReader(src), "f", key, l, func(int) {})
+	table, err := NewTable(strings.NewReader(src), "f", Format{Key: key}, l, func(int) {})
 	if err != nil {
 		return nil, "", err
 	}
@@ -64,11 +64,11 @@ func TestTableReadsWhatIsUnambiguous(t *testing.T) {
 		";|price|−1\u00a0234,5":            "-1234.5",
 		";|price|1'234.5":                  "1234.5",
 		";|price|+.5E-3":                   "0.5E-3",
-		",|price|1.234":                    "1.234",
+		",|price|1.234":                    "say which with --decimal",
 		`,|price|1.234|"2,5"`:              "1234",
 		`,|price|"1,234"|"1,234,567"`:      "1234",
-		`,|count|"1,234"`:                  "1234",
-		";|count|1.234":                    "1234",
+		`,|count|"1,234"`:                  "say which with --decimal",
+		";|count|1.234":                    "say which with --decimal",
 		",|count|1.234|1.234.567":          "1234",
 		",|count|007.0":                    "7",
 		",|count|18446744073709551615":     "18446744073709551615",
@@ -94,11 +94,11 @@ func TestTableReadsWhatIsUnambiguous(t *testing.T) {
 		";|price|1,23,4":             "is not a number",
 		",|price|5%":                 "is not a number",
 		",|price|-":                  "is not a number",
-		",|price|NaN":                "is not a number",
-		",|count|1.000":              "which may be 1 or 1000",
-		",|count|1.234":              "may be a fraction",
-		";|count|1,234":              "may be a fraction",
-		"\t|count|1.234":             "may be a fraction",
+		",|price|Inf":                "is not a number",
+		",|count|1.000":              "which may be 1.000 or 1000",
+		",|count|1.234":              "say which with --decimal",
+		";|count|1,234":              "say which with --decimal",
+		"\t|count|1.234":             "say which with --decimal",
 		";|count|2,5":                "is not an integer",
 		",|count|1.23457E+18":        "is not an integer",
 		",|active|2":                 "neither true nor false",
@@ -125,25 +125,6 @@ func TestTableReadsWhatIsUnambiguous(t *testing.T) {
 	}
 }
 
-func TestTableAssumesNoDecimalMarkAgainstOtherColumns(t *testing.T) {
-	for src, want := range map[string]string{
-		"k;price;count\na;2,5;1.234":     `"count":1234`,
-		"k\tprice\tcount\na\t2,5\t1.234": `"count":1234`,
-		"k;price;count\na;2.5;1,234":     `"count":1234`,
-		"k,price,count\na,\"2,5\",1.234": `"count":1234`,
-		"k,price,count\na,1.234,7.0":     `"price":1.234`,
-
-		"k;price;count\na;2,5;1,234":            `f:2: column "count" contains "1,234", which may be a fraction`,
-		"k;count;price\na;1.234;\nb;;2.5":       `f:2: column "count" contains "1.234", which may be a fraction`,
-		"k,price,count\na,\"2,5\",\"1,234\"":    "may be a fraction",
-		"k,price,count\na,1.234,\nb,,1.000.000": `f:2: column "price" contains "1.234", which may be 1.234 or 1234, because line 3 contains`,
-	} {
-		if objects, _, err := readTable(src, "k", people); !strings.Contains(fmt.Sprint(objects, err), want) {
-			t.Errorf("%q: got %s, %v, want %s", src, objects, err, want)
-		}
-	}
-}
-
 func TestTableNamesSeveralBadRows(t *testing.T) {
 	_, _, err := readTable("k,count,born\na,1,\n"+strings.Repeat("b,x,y\nc,2,\n", 2*transfer.MaxFaults), "k", people)
 	faults, _ := errors.AsType[transfer.Faults](err)
@@ -157,7 +138,7 @@ func TestTableMatchesColumnsToFields(t *testing.T) {
 	want := []string{`{"key":"007","expires":"2030-01-01T00:00:00Z","state":{"id":7,"nick":null}}`}
 	wantNotes := "the header is in line 2; what is above it is skipped\nthe column without a name is skipped\n" +
 		`the fields ["name" "@note" "active" "born" "tags" "data"] have no column, so they become zero` + "\n" +
-		`column "price" contains NA or NULL in line 3; that is read as an empty cell` + "\n" +
+		`column "price" contains a word such as NA, NULL or \N in line 3; that is read as an empty cell` + "\n" +
 		`column "_expires" has no time zone in line 3; UTC is used`
 	if err != nil || !reflect.DeepEqual(objects, want) || notes != wantNotes {
 		t.Errorf("got %s, %q, %v, want %s, %q", objects, notes, err, want, wantNotes)

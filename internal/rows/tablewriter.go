@@ -13,18 +13,19 @@ import (
 )
 
 // TableWriter writes a typed CSV file, from which Table reads the same values again. No text in it runs as
-// a formula. It does not use encoding/csv, which cannot tell an empty string from an empty cell.
+// a formula, unless the layout says so. It does not use encoding/csv, which cannot tell an empty string from an empty cell.
 type TableWriter struct {
-	out     *bufio.Writer
-	columns []column
+	out         *bufio.Writer
+	columns     []column
+	isUnguarded bool
 }
 
 // NewTableWriter returns a writer that has written the header. The caller must call Flush at the end.
 func NewTableWriter(w io.Writer, l Layout) *TableWriter {
-	t := &TableWriter{bufio.NewWriter(w), l.columns()}
+	t := &TableWriter{bufio.NewWriter(w), l.columns(), l.IsUnguarded}
 	var cells []string
 	for _, c := range t.columns {
-		cells = append(cells, textCell(c.header))
+		cells = append(cells, t.textCell(c.header))
 	}
 	t.out.WriteString(strings.Join(cells, ",") + "\n") // an error stays, for Flush
 	return t
@@ -49,7 +50,7 @@ func (t *TableWriter) Write(object []byte) error {
 			members = state
 		}
 		var fits bool
-		if cells[i], fits = formatCell(c.Column, members[c.Name]); !fits {
+		if cells[i], fits = t.formatCell(c.Column, members[c.Name]); !fits {
 			return fmt.Errorf("%.40s does not fit the column %q, which has the kind %s", members[c.Name], c.header, c.Kind)
 		}
 		delete(members, c.Name)
@@ -67,16 +68,16 @@ func (t *TableWriter) Flush() error { return t.out.Flush() }
 
 // formatCell returns the cell for a value, which is nil if it is absent, and reports whether it is read back
 // equal.
-func formatCell(c schema.Column, value json.RawMessage) (cell string, fits bool) {
+func (t *TableWriter) formatCell(c schema.Column, value json.RawMessage) (cell string, fits bool) {
 	isNull := string(value) == "null"
 	switch {
 	case value == nil || isNull && c.IsNullable:
 		return "", true
 	case c.Kind == schema.Text:
 		err := json.Unmarshal(value, &cell)
-		return textCell(cell), err == nil && !isNull
+		return t.textCell(cell), err == nil && !isNull
 	case c.Kind == schema.JSON:
-		return textCell(string(value)), true
+		return t.textCell(string(value)), true
 	}
 	cell = strings.Trim(string(value), `"`)
 	r, err := readCell(c.Kind, cell)
@@ -84,9 +85,11 @@ func formatCell(c schema.Column, value json.RawMessage) (cell string, fits bool)
 }
 
 // textCell returns the cell for a text.
-func textCell(text string) string {
-	text = escapeFormulas(text)
-	if text != "" && text == strings.TrimSpace(text) && !strings.ContainsAny(text, "\",;\t|\r\n"+byteOrderMark) {
+func (t *TableWriter) textCell(text string) string {
+	if !t.isUnguarded {
+		text = escapeFormulas(text)
+	}
+	if text != "" && text == strings.TrimSpace(text) && !strings.ContainsAny(text, "\\\",;\t|\r\n"+byteOrderMark) {
 		return text
 	}
 	return `"` + strings.ReplaceAll(text, `"`, `""`) + `"`

@@ -1,6 +1,8 @@
 package rows
 
 import (
+	"cmp"
+	"encoding/json/jsontext"
 	"io"
 	"iter"
 	"time"
@@ -20,19 +22,41 @@ type exported struct {
 // FromExport returns the rows of a file of `kv export`, for an import. name is the file name for error messages.
 func FromExport(r io.Reader, name string) iter.Seq2[transfer.Record, error] {
 	in := NewJSONLines(r, name, maxKVObjectBytes)
-	var x exported
+	in.example = `{"key": "NAME", "value": "TEXT"}, as an export does, or name the field of the keys with --key`
+	var expires time.Time
 	values := Checked(name, kinds.MaxValue, func() (row transfer.Record, err error) {
-		x = exported{}
+		var x struct {
+			exported
+			Expires spelledTime `json:"expires"`
+		}
 		if row.Line, err = in.Next(&x); err != nil {
 			return row, err
 		}
-		row.Key = x.String()
+		row.Key = x.Name.String()
+		expires = x.Expires.Time
 		if row.Value, err = x.Bytes(); err != nil {
 			return row, textio.Errorf(name, row.Line, "%w", err)
 		}
 		return row, nil
 	})
-	return asValues(values, &x.Expires)
+	return asValues(values, &expires)
+}
+
+// fromFlatValues returns each object of a JSON Lines file as the value of the key that it contains.
+func fromFlatValues(r io.Reader, name string, f Format) iter.Seq2[transfer.Record, error] {
+	in := newFlatReader(NewJSONLines(r, name, maxKVObjectBytes), f)
+	return Checked(name, kinds.MaxValue, func() (transfer.Record, error) {
+		line, members, keyAt, err := in.next()
+		if err != nil {
+			return transfer.Record{}, err
+		}
+		key, err := keyOf(members[keyAt])
+		value := jsontext.Value(members.encode())
+		if err = cmp.Or(err, value.Compact()); err != nil {
+			return transfer.Record{}, textio.Errorf(name, line, "%w", err)
+		}
+		return transfer.Record{Line: line, Key: key, Value: value}, nil
+	})
 }
 
 // asValues converts records whose Value is that of a kv key to those of an import. expires has the expiry of the

@@ -7,6 +7,7 @@
 //	permit.go                the memory of listings for callers outside the program
 //	settle.go                keys whose replicas disagree, and large copies
 //	snapshot.go, buckets.go  backups, which read each copy from one replica
+//	bytoken.go               the scan of one type, which reads as a backup does
 //	sums.go, plan.go         the sums by which backups choose that replica, and skip unchanged buckets
 //	run.go                   the records of a busy key, of which backups read only the changed ones
 //	answers.go               what the answers of members have in common

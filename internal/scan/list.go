@@ -49,10 +49,13 @@ func (r *Scanner) List(ctx context.Context, q raw.ListQuery) (raw.ListPage, erro
 	return r.list(ctx, listQuery{ListQuery: q, index: protocol.ByName})
 }
 
-// Scan returns one page of the keys of a type, by name as List does, or by a range of values in a
+// Scan returns one page of the keys of a type, by name as List does, by token, or by a range of values in a
 // secondary index. It then has every key that has a value in the range throughout the call. It is
 // unavailable until a majority of every key's replicas has built the index.
 func (r *Scanner) Scan(ctx context.Context, q calls.ListQuery) (raw.ListPage, error) {
+	if q.IsByToken {
+		return r.scanByToken(ctx, q)
+	}
 	list := listQuery{ListQuery: raw.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit},
 		index: protocol.ByName, method: q.Method, metadata: q.Metadata}
 	if q.Index != "" {

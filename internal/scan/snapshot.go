@@ -47,7 +47,20 @@ func (r *Scanner) ReadChanges(ctx context.Context, q snapshot.Query) (page snaps
 		failure.Class = rpc.ErrRejected
 		return page, &failure
 	}
-	err = r.retry(ctx, failure, func(ctx context.Context, try int) error {
+	err = r.read(ctx, q, failure, func(ctx context.Context, s *snapshotRead) (err error) {
+		if q.IsRun {
+			page, err = s.readRun(ctx)
+		} else {
+			page, err = s.run(ctx)
+		}
+		return err
+	})
+	return page, err
+}
+
+// read calls attempt with a new snapshotRead for q, as often as retry does.
+func (r *Scanner) read(ctx context.Context, q snapshot.Query, failure rpc.Error, attempt func(context.Context, *snapshotRead) error) error {
+	return r.retry(ctx, failure, func(ctx context.Context, try int) error {
 		c, err := r.newListAttempt(try, q.Types...)
 		if err != nil {
 			return err
@@ -63,14 +76,8 @@ func (r *Scanner) ReadChanges(ctx context.Context, q snapshot.Query) (page snaps
 		s := snapshotRead{scanner: r, attempt: c, query: q, try: try}
 		s.after = snapshot.PositionAt(q.From)
 		s.last = endOf(q.Last)
-		if q.IsRun {
-			page, err = s.readRun(ctx)
-		} else {
-			page, err = s.run(ctx)
-		}
-		return err
+		return attempt(ctx, &s)
 	})
-	return page, err
 }
 
 // checkQuery returns what is wrong with a query, or "".
@@ -316,6 +323,7 @@ func (s *snapshotRead) completeKeys(ctx context.Context) ([]snapshot.Key, error)
 			keys[i].Pages = copies[j].pages
 			fetchedBytes += snapshot.Size(keys[i])
 			s.noteSaved(found[j], copies[j])
+			s.keys[i].agreed.stamp = copies[j].stamp
 		}
 	}
 	return keys, nil

@@ -13,10 +13,10 @@ type Writer interface {
 	Flush() error
 }
 
-// Rows yields the rows of all keys of a type that begin with prefix, in key order. An error ends the iteration.
-func Rows(ctx context.Context, c Cluster, typ, prefix string) iter.Seq2[Row, error] {
+// Rows yields the rows of all pages from that of first on. An error ends the iteration.
+func Rows(ctx context.Context, c Cluster, typ string, first Query) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
-		for q := (Query{Prefix: prefix}); ; {
+		for q := first; ; {
 			page, err := c.ExportPage(ctx, typ, q)
 			if err != nil {
 				yield(Row{}, err)

@@ -1,10 +1,12 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"slices"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/actors/calls"
@@ -18,6 +20,13 @@ import (
 type Query struct {
 	Prefix string // of the keys
 	After  string // RowPage.Next of the previous page; "" for the first
+	// IsByToken asks for the order of tokens, in which a page may have no rows; see actor.Type.Scan.
+	IsByToken bool
+}
+
+// FirstQuery returns the Query for the first page of an export that begins after all rows of a key, which may be "".
+func FirstQuery(prefix, afterKey string, isByToken bool) Query {
+	return Query{Prefix: prefix, After: exportCursor{Key: []byte(afterKey), IsByToken: isByToken}.encode(), IsByToken: isByToken}
 }
 
 // RowPage is one page of an export.
@@ -30,6 +39,14 @@ type RowPage struct {
 type exportCursor struct {
 	Key  []byte
 	Logs []host.LogRange // the entries of Key that are still to come
+
+	IsByToken bool   `json:",omitempty"`
+	Token     uint64 `json:",omitempty,string"` // where it continues without a Key
+}
+
+func (c exportCursor) encode() string {
+	text, _ := json.Marshal(c) // cannot fail
+	return base64.RawURLEncoding.EncodeToString(text)
 }
 
 const (
@@ -49,15 +66,15 @@ type exporter struct {
 	cluster int // the cluster version
 }
 
-// Export returns a page of an export, in key order. Like a listing, it skips no key.
+// Export returns a page of an export. Like a listing, it skips no key.
 func (t Type) Export(ctx context.Context, q Query) (RowPage, error) {
 	x := &exporter{Type: t, rows: []Row{}, cluster: t.self.Coordinator.Placement().Cluster()}
-	cursor, err := base64.RawURLEncoding.DecodeString(q.After)
-	if err == nil && len(cursor) > 0 {
+	cursor, err := base64.RawURLEncoding.DecodeString(cmp.Or(q.After, FirstQuery("", "", q.IsByToken).After))
+	if err == nil {
 		err = json.Unmarshal(cursor, &x.at)
 	}
-	if err != nil || t.custom == nil && x.at.Logs != nil {
-		return RowPage{}, errorf(ErrInvalid, `invalid "after" cursor; pass the "next" value of the previous page`)
+	if err != nil || t.custom == nil && x.at.Logs != nil || x.at.IsByToken != q.IsByToken {
+		return RowPage{}, errorf(ErrInvalid, `invalid "after" cursor; pass the "next" value of the previous page, with the same "order"`)
 	}
 	hasMore := true
 	if len(x.at.Logs) > 0 {
@@ -70,19 +87,20 @@ func (t Type) Export(ctx context.Context, q Query) (RowPage, error) {
 	}
 	page := RowPage{Rows: x.rows}
 	if hasMore {
-		next, _ := json.Marshal(x.at) // cannot fail
-		page.Next = base64.RawURLEncoding.EncodeToString(next)
+		page.Next = x.at.encode()
 	}
 	return page, nil
 }
 
 // addKeys adds the keys after the cursor, and reports whether more rows may follow.
 func (x *exporter) addKeys(ctx context.Context, prefix string) (hasMore bool, _ error) {
-	list, err := x.self.List(ctx,
-		raw.ListQuery{Type: x.name, Prefix: prefix, After: string(x.at.Key), Limit: calls.MaxListItems})
+	list, err := x.self.Scan(ctx, calls.ListQuery{Type: x.name, Prefix: prefix, After: string(x.at.Key), Limit: calls.MaxListItems,
+		IsByToken: x.at.IsByToken, FromToken: x.at.Token})
 	if err != nil {
 		return false, err
 	}
+	x.at = exportCursor{IsByToken: x.at.IsByToken, Token: list.NextToken} // unless there are items
+	x.rows = slices.Grow(x.rows, len(list.Items))
 	for _, it := range list.Items {
 		if x.bytes >= calls.MaxPageBytes || len(x.at.Logs) > 0 {
 			return true, nil
@@ -99,7 +117,7 @@ func (x *exporter) addKeys(ctx context.Context, prefix string) (hasMore bool, _ 
 
 func (x *exporter) addState(it raw.Item) (err error) {
 	row := newRow(it.Key)
-	x.at = exportCursor{Key: []byte(it.Key)}
+	x.at = exportCursor{Key: []byte(it.Key), IsByToken: x.at.IsByToken}
 	if x.custom == nil {
 		row.Portable, err = exportBuiltin(x.name, it.Pages)
 	} else {

@@ -165,3 +165,7 @@ const BucketSums = 5
 // Founding is the cluster version from which a cluster can begin with the keys of a snapshot. An older member would
 // form an empty one.
 const Founding = 5
+
+// PausedPrefixes is the cluster version from which the restore of a prefix pauses only the keys with that prefix. An
+// older member could not apply that command.
+const PausedPrefixes = 5

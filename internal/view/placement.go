@@ -178,16 +178,17 @@ type Delivery struct {
 	PausedKeys []PausedKeys `json:"PausedKeys,omitempty"`
 }
 
-// PausedKeys stands for one key, or for all keys of a type if Name is "".
+// PausedKeys stands for one key, or if Name is "" for all keys of a type that begin with Prefix.
 type PausedKeys struct {
-	Type string `json:"Type"`
-	Name string `json:"Name"`
+	Type   string `json:"Type"`
+	Name   string `json:"Name"`
+	Prefix string `json:"Prefix,omitempty"`
 }
 
 // IsPaused reports whether delivery is paused for the key of an actor.
 func (d *Delivery) IsPaused(typ, name string) bool {
 	return d.Paused || slices.ContainsFunc(d.PausedKeys, func(p PausedKeys) bool {
-		return p.Type == typ && (p.Name == "" || p.Name == name)
+		return p.Type == typ && (p.Name == "" && strings.HasPrefix(name, p.Prefix) || p.Name == name)
 	})
 }
 

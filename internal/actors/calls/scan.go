@@ -34,17 +34,20 @@ const maxScanBytes = 8 << 10
 // poll for changes under a prefix.
 func IsScan(method string) bool { return protocol.MethodOf(method).IsScan }
 
-// ListQuery requests one batch of a paginated listing of keys, in the order of their names or of a
-// secondary index.
+// ListQuery requests one batch of a paginated listing of keys, in the order of their names, of their
+// tokens, or of a secondary index.
 type ListQuery struct {
 	Type, Prefix string
 	// Index is the name of a secondary index, or "". With an index, Prefix is ignored, and From and To are
 	// the lowest and the highest value. After and the keys of the items are then the names of entries; see
 	// protocol.SplitEntry.
-	Index, From, To  string
-	Direction        protocol.Direction // in which an index is read
-	After            string
-	Limit            int
+	Index, From, To string
+	Direction       protocol.Direction // in which an index is read
+	After           string
+	Limit           int
+	// IsByToken ignores Limit. The keys begin after the token of After, or without that at FromToken.
+	IsByToken        bool
+	FromToken        uint64
 	Method, Metadata string // of the call, if the query is from ParseListQuery
 }
 
@@ -61,6 +64,10 @@ func (q *ListQuery) call() Call {
 	}
 	c.Body = binenc.AppendNumber(binenc.Append(binenc.Append(binenc.Append(nil, q.From), q.To), q.After), uint64(q.Limit))
 	c.Body = append(c.Body, byte(q.Direction), 0) // see ParseListQuery
+	if q.IsByToken {                              // a member before 0.7.0 refuses the longer body
+		c.Shown = "scan"
+		c.Body = binenc.AppendNumber(c.Body, q.FromToken)
+	}
 	return c
 }
 
@@ -75,6 +82,9 @@ func ParseListQuery(r *protocol.Request) (q ListQuery, ok bool) {
 	index, isFind := strings.CutPrefix(r.Method, protocol.FindMethodPrefix)
 	if isFind {
 		q.Index = index
+	} else if in.More() {
+		q.IsByToken = true
+		q.FromToken = in.Number()
 	}
 	isValidDirection := q.Direction == protocol.Forward || isFind && q.Direction == protocol.Backward
 	return q, in.Whole() && isValidDirection && (!isFind || index != "")
@@ -101,11 +111,21 @@ func AppendPage(dst []byte, page raw.ListPage) []byte {
 			dst = binenc.Append(binenc.Append(dst, name), data)
 		}
 	}
-	if page.More {
-		dst[at] = 1
+	switch {
+	case page.More && len(page.Items) == 0:
+		dst[at] = continuesAtToken
+		dst = binenc.AppendNumber(dst, page.NextToken)
+	case page.More:
+		dst[at] = continuesAfterItems
 	}
 	return dst
 }
+
+// The first byte of a page, if another follows.
+const (
+	continuesAfterItems = 1
+	continuesAtToken    = 2
+)
 
 // ListPage fetches one batch of a paginated listing of keys, with their states.
 func ListPage(ctx context.Context, s Sender, q ListQuery) (page raw.ListPage, _ error) {
@@ -114,11 +134,16 @@ func ListPage(ctx context.Context, s Sender, q ListQuery) (page raw.ListPage, _ 
 		return page, err
 	}
 	in := binenc.NewReader(r.Body)
-	for page.More = in.Byte() == 1; in.More(); {
+	continues := in.Byte()
+	page.More = continues != 0
+	if continues == continuesAtToken && q.IsByToken {
+		page.NextToken = in.Number()
+	}
+	for in.More() {
 		page.Items = append(page.Items, raw.Item{Key: in.Text(), Stamp: in.Text(), Pages: in.Pages()})
 	}
-	// Callers continue after the last item. Without one, they would repeat this query forever.
-	if in.Bad() || page.More && len(page.Items) == 0 {
+	// Callers continue after the last item. Without one or a later token, they would repeat this query forever.
+	if in.Bad() || page.More && len(page.Items) == 0 && page.NextToken <= q.FromToken {
 		return raw.ListPage{}, fmt.Errorf("list %s: cannot decode an answer of %d bytes", q.Type, len(r.Body))
 	}
 	return page, nil
@@ -135,6 +160,10 @@ func List(ctx context.Context, s Sender, q ListQuery) iter.Seq2[raw.Item, error]
 			if err != nil {
 				// The page is empty and has no More, so this is the last yield.
 				yield(raw.Item{}, err)
+			}
+			if len(page.Items) == 0 {
+				q.After = ""
+				q.FromToken = page.NextToken
 			}
 			for _, x := range page.Items {
 				q.After = x.Key

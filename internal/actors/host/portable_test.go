@@ -160,7 +160,7 @@ func checkDrawnExport(d *drawer) {
 func exportTable(t rapid.TB, typ *host.Type, pages map[string][]byte) []byte {
 	var file bytes.Buffer
 	p, _, err := typ.Export(pages)
-	w := rows.ToTable(&file, typ.Columns())
+	w := rows.ToTable(&file, rows.LayoutOf(typ.Columns()))
 	if err := errors.Join(err, w.Write(&transfer.Row{Key: "k", Portable: p}), w.Flush()); err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func exportTable(t rapid.TB, typ *host.Type, pages map[string][]byte) []byte {
 }
 
 func importTable(typ *host.Type, file []byte) (map[string][]byte, error) {
-	table, err := rows.NewTable(bytes.NewReader(file), "f", "", rows.LayoutOf(typ.Columns()), func(int) {})
+	table, err := rows.NewTable(bytes.NewReader(file), "f", rows.Format{}, rows.LayoutOf(typ.Columns()), func(int) {})
 	if err != nil {
 		return nil, err
 	}

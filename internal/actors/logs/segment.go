@@ -72,6 +72,11 @@ func openSegment(pages protocol.Pages) segment {
 	return segment{pages, entriesPrefix, r.Number(), string(r.Rest())}
 }
 
+// SegmentOwner returns the name of the key to whose log a saved segment belongs, or "".
+func SegmentOwner(pages map[string][]byte) string {
+	return openSegment(protocol.NewPages([]protocol.Page{{Name: ownerPage, Data: pages[ownerPage]}})).owner
+}
+
 // RunSegment runs a method of logs, or an operator's restore or delete, on a segment.
 // m is the durable message that it runs, or nil.
 func RunSegment(e *protocol.Execute, m *messages.Message, a Asker) (x *protocol.Executed, err error) {
