@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -42,8 +41,9 @@ type agents struct {
 	network *slowNetwork // between the members; nil: they reach each other directly
 	calls   atomic.Int64 // made so far; it selects the next key
 
-	memoryBytes       int  // of each member; 0: agentMemoryBytes
-	hasOutsideCallers bool // the members have outsideTypes
+	memoryBytes int    // of each member; 0: agentMemoryBytes
+	types       string // selects among agentTypes
+	isUnformed  bool   // the founders wait for a bootstrap
 	// publicAddrs has the public_addr of each member. If it is nil, they have none.
 	publicAddrs map[string]string
 
@@ -123,7 +123,7 @@ func (a *agents) add(ids ...string) (err error) {
 	}
 	for _, id := range ids {
 		s := s
-		if slices.Contains(founders, id) {
+		if slices.Contains(founders, id) && !a.isUnformed {
 			s.Expect = len(founders)
 		}
 		if a.network != nil {
@@ -154,7 +154,7 @@ func (a *agents) start(ids ...string) (err error) {
 		if config := a.configs[id].Config(); a.program != "" {
 			a.running[id], err = startProgram(a.program, "agent", "--config", config, "--stop-on-stdin-eof")
 		} else {
-			a.running[id], err = startChild("agent", config, strconv.FormatBool(a.hasOutsideCallers))
+			a.running[id], err = startChild("agent", config, a.types)
 		}
 		if err != nil {
 			delete(a.running, id)
@@ -163,6 +163,9 @@ func (a *agents) start(ids ...string) (err error) {
 		if err := a.startProfile(id); err != nil {
 			return err
 		}
+	}
+	if a.isUnformed {
+		return nil
 	}
 	for _, id := range ids {
 		if _, err := a.runAt(id, "status", "--wait-ready"); err != nil {

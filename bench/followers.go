@@ -52,7 +52,7 @@ func partFollowers(count int, dir string) (values, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.hasOutsideCallers = true
+	a.types = "outside"
 	a.memoryBytes = outsideMemoryBytes
 	a.publicAddrs = map[string]string{}
 	defer a.stop()

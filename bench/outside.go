@@ -191,7 +191,7 @@ func partOutside(name, dir string) (values, error) {
 		return nil, err
 	}
 	defer a.stop()
-	a.hasOutsideCallers = true
+	a.types = "outside"
 	a.memoryBytes = outsideMemoryBytes
 	if err := a.add(founders...); err != nil {
 		return nil, err

@@ -65,6 +65,8 @@ var parts = map[string]func(a arguments) (values, error){
 	"stream":     func(a arguments) (values, error) { return partStream(a.number(0), a.text(1), a.text(2)) },
 	"nats":       func(a arguments) (values, error) { return partPeer("nats", a.number(0), a.text(1), a.text(2)) },
 	"transfer":   func(a arguments) (values, error) { return partTransfer(a.number(0), a.text(1), a.text(2)) },
+	"found":      func(a arguments) (values, error) { return partFound(a.number(0), a.text(1), a.text(2)) },
+	"refill":     func(a arguments) (values, error) { return partRefill(a.number(0), a.text(1), a.text(2)) },
 	"followers":  func(a arguments) (values, error) { return partFollowers(a.number(0), a.text(1)) },
 	"balance":    func(a arguments) (values, error) { return partBalance(a.number(0), a.text(1)) },
 	"reminders":  func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
@@ -72,13 +74,8 @@ var parts = map[string]func(a arguments) (values, error){
 
 // helpers are processes that parts start.
 var helpers = map[string]func(a arguments) error{
-	"member": func(a arguments) error { return partMember(a.text(0), a.text(1), a.text(2)) },
-	"agent": func(a arguments) error {
-		if a.text(1) == "true" { // see agents.hasOutsideCallers
-			return partAgent(a.text(0), outsideTypes)
-		}
-		return partAgent(a.text(0), []actor.Registered{customers, meters})
-	},
+	"member":        func(a arguments) error { return partMember(a.text(0), a.text(1), a.text(2)) },
+	"agent":         func(a arguments) error { return partAgent(a.text(0), agentTypes[a.text(1)]) },
 	"command":       func(a arguments) error { return partCommand(a.text(0), a[1:]) },
 	"caller":        func(a arguments) error { return partCaller(a.number(0), a.text(1)) },
 	"turns":         func(a arguments) error { return partTurns(a.text(0), a.text(1)) },
@@ -87,6 +84,9 @@ var helpers = map[string]func(a arguments) error{
 	"floor-replica": func(arguments) error { return partFloorReplica() },
 	"raft-follower": func(a arguments) error { return partRaftFollower(a.text(0)) },
 }
+
+// agentTypes are the types of the members, by agents.types.
+var agentTypes = map[string][]actor.Registered{"": {customers, meters}, "outside": outsideTypes, "bulk": bulkTypes}
 
 // values are the results of one measurement, by name.
 type values map[string]float64

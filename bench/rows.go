@@ -135,7 +135,7 @@ var rows = slices.Concat([]row{
 	{name: "scale/balance", what: "copies on the fullest of 100 members in 3 zones", unit: "copies", less: true,
 		ours: source{"size 100", "fullest"}, beside: "mean", theirs: source{"size 100", "mean"}, target: 0.8, slow: "8 minutes"},
 }, rebalanceRows("add", "8 members are added to 24"), rebalanceRows("remove", "8 of 32 members are removed"),
-	outsideRows(), logRows(), transferRows(), waitRows())
+	outsideRows(), logRows(), transferRows(), bulkRows(), waitRows())
 
 var coldPart = fmt.Sprintf("cold %d DIR", coldKeys)
 

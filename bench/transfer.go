@@ -97,7 +97,11 @@ func writeCustomers(path, typ string, count int) error {
 	}
 	w := bufio.NewWriter(f)
 	for i := range count {
-		fmt.Fprintf(w, line, key(i), fmt.Sprintf(`{"Name":"Customer %d","Mail":"c%[1]d@example.com","City":"Oslo","Cents":%[1]d}`, i))
+		fmt.Fprintf(w, line, key(i), customerJSON(i))
 	}
 	return cmp.Or(w.Flush(), f.Close())
+}
+
+func customerJSON(i int) string {
+	return fmt.Sprintf(`{"Name":"Customer %d","Mail":"c%[1]d@example.com","City":"Oslo","Cents":%[1]d}`, i)
 }

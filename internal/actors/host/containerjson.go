@@ -54,10 +54,7 @@ func (f *ShownField) whole() (json.RawMessage, error) {
 }
 
 // appendName appends the name of a member of a JSON object, with its colon.
-func appendName(dst []byte, name string) []byte {
-	quoted, _ := json.Marshal(name) // cannot fail
-	return append(append(dst, quoted...), ':')
-}
+func appendName(dst []byte, name string) []byte { return append(appendQuoted(dst, name), ':') }
 
 func (f *ShownField) wholeBlob(size int64) (json.RawMessage, error) {
 	if err := f.checkBlobSize(size); err != nil { // Migrate may have made a sparse one

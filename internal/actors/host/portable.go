@@ -139,7 +139,7 @@ func (d *Type) exportFields(p *Portable, pages map[string][]byte) error {
 		return err
 	}
 	isInState := make(map[string]bool, len(d.plan))
-	state := []byte("{")
+	state := append(make([]byte, 0, 128), '{')
 	for i := range d.plan {
 		name := d.exportedName(i)
 		if name == "" {
@@ -239,6 +239,9 @@ func (f *ShownField) exported() (json.RawMessage, error) {
 	if err != nil {
 		return nil, err
 	}
+	if f.isPlain() {
+		return plainJSON(v.Elem()), nil
+	}
 	text, _ := codec.MarshalJSON(v.Interface())
 	return text, nil
 }
@@ -254,7 +257,7 @@ func ifReadable(text json.RawMessage) json.RawMessage {
 
 // survives reports whether an import of text would give the field its stored value.
 func (f *ShownField) survives(text json.RawMessage) bool {
-	if f.layout == blobLayout {
+	if f.layout == blobLayout || f.surelySurvives(text) {
 		return true
 	}
 	again := *f
