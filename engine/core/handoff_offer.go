@@ -326,12 +326,14 @@ func (h *handover) awaits(o *offer, id string) bool {
 // reoffer offers copies again to the members that have not acknowledged them, and closes the
 // offers that are obsolete.
 func (h *handover) reoffer() {
-	for n := min(h.offered.len(), h.env.cfg.Sizes.Walk); n > 0; n-- {
+	budget := h.env.cfg.Sizes.Walk
+	for n := h.offered.len(); n > 0 && budget > 0; n-- {
 		o := h.offered.pop()
 		s := o.slot
 		if s.offer != o {
-			continue // it was closed or replaced
+			continue // if closed offers used the budget, they could pile up ahead of the open ones
 		}
+		budget--
 		if !h.isCurrent(o) || h.isObsolete(o) {
 			h.abandon(s)
 			continue

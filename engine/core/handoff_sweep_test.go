@@ -133,6 +133,23 @@ func TestHandOverBesideStarts(t *testing.T) {
 	}
 }
 
+func TestClosedOffersDoNotDelayOpenOnes(t *testing.T) {
+	s := newScene(3, func(string) *contents { return nil })
+	c := s.cores["a"]
+	placement := s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
+	c.Step(0, &PlacementChanged{Placement: placement}, nil)
+	e := protocol.Epoch{Version: 5, Number: 1, Member: "a"}
+	k := c.copies.slot(protocol.Key{Type: "x", Name: "k"})
+	for seq := range uint64(3 * c.env.cfg.Sizes.Walk) {
+		c.copies.install(k, e, protocol.Stamp{Epoch: e, Seq: seq + 1}, []protocol.Page{{Name: "p"}})
+		c.handover.startRepair(k, nil)
+	}
+	c.handover.reoffer()
+	if got := c.handover.offered.len(); got != 1 {
+		t.Errorf("got %d queued offers after one tick, want only the open one", got)
+	}
+}
+
 // TestNewerRepair checks when an open offer is replaced. An offer of a newer state replaces an
 // offer of an older one. An offer is also made again if a member that has accepted it may have lost
 // the state since.

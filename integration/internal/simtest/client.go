@@ -314,7 +314,11 @@ func (s *Sim) over(o *op, r protocol.Result) {
 	}
 	s.work.answers[r.Code]++
 	s.checks.answered(o, r)
-	if o.final && r.Code != protocol.CodeOK && !s.checks.isOnlyReplicaDead(o.key) {
+	switch {
+	case !o.final || r.Code == protocol.CodeOK:
+	case r.Code == protocol.CodeOverloaded && len(s.calls) > 0:
+		s.readLast(o.key, lastGap) // on a slow network, the read before it may fill a queue of one
+	case !s.checks.isOnlyReplicaDead(o.key):
 		s.fail("last read of %s: %s %s", o.key, r.Code, r.Text)
 	}
 	if o.client != nil {
@@ -351,10 +355,14 @@ func sortedCalls(m map[callID]*op) []callID {
 // lastReads reads each key once more at the end of the run, one after the other.
 func (s *Sim) lastReads() {
 	for i, h := range s.checks.all() {
-		s.after(time.Duration(i)*lastGap, func() {
-			s.invoke(s.anyUp(), &op{key: h.key, method: get, final: true}, lastLimit)
-			s.toRead--
-		})
-		s.toRead++
+		s.readLast(h.key, time.Duration(i)*lastGap)
 	}
+}
+
+func (s *Sim) readLast(key protocol.Key, delay time.Duration) {
+	s.toRead++
+	s.after(delay, func() {
+		s.invoke(s.anyUp(), &op{key: key, method: get, final: true}, lastLimit)
+		s.toRead--
+	})
 }

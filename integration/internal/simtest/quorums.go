@@ -146,8 +146,9 @@ func (c *checks) missesNoWrite(h *host, e *protocol.Execute) {
 	if !e.IsReadOnly || c.s.o.Faults.Loss {
 		return
 	}
-	if probe.stamp != e.Stamp {
-		return // the Probe was for an earlier state; a key's only replica sends none
+	isOnlyReplica := slices.Equal(slices.Concat(votingSets(h.coreOf(e.Key).Explain(e.Key))...), []string{h.id})
+	if probe.stamp != e.Stamp || isOnlyReplica {
+		return // the Probe was for an earlier state or replica set; a key's only replica sends none
 	}
 	for _, refuser := range probe.refusers {
 		if refuser.host.inc != refuser.inc {

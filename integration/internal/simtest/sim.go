@@ -142,7 +142,7 @@ const (
 	// lookEvery is how often a phase checks whether it can end.
 	lookEvery = 100 * time.Millisecond
 	// lastLimit is the timeout of the final read of each key. lastGap is the interval between
-	// these reads. It is long enough that they run one at a time and hit no capacity limit.
+	// these reads. It is long enough that they mostly run one at a time.
 	lastLimit = 1500 * time.Millisecond
 	lastGap   = 200 * time.Millisecond
 )
