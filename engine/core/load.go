@@ -30,6 +30,11 @@ func (c *copies) startLoad(s *slot) (ready bool) {
 		c.load(s)
 		return true
 	}
+	// New keys that arrive in token order need no read. That saves a third of the row bulk/import.
+	if c.sums.isBuilt && c.sums.isKnownEmptyAt(s.token, c.sums.placement.countsOf(s.id.Type)) {
+		c.fill(s, protocol.StoredCopy{}, nil)
+		return true
+	}
 	s.loading = &loading{}
 	c.env.total.loads.Add(1)
 	c.env.emit(&Load{Key: s.id})

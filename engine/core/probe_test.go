@@ -147,9 +147,9 @@ func TestReplicaWithEqualSumReadsNoCopy(t *testing.T) {
 	promised := old
 	promised.Promised.Number++
 	for _, c := range []struct {
-		name      string
-		copies    copies
-		wantReads bool
+		name    string
+		copies  copies
+		differs bool
 	}{
 		{"equal copies", copies{"a": old, "b": old, "c": old}, false},
 		{"no key", nil, false},
@@ -169,8 +169,12 @@ func TestReplicaWithEqualSumReadsNoCopy(t *testing.T) {
 				on(id, x)
 			}
 			s.call(t, method)
-			if (loads > 0) != c.wantReads || method == "get" && (s.writes > 0) != c.wantReads {
-				t.Errorf("%s, %s: got %d reads at b and %d writes, want some: %t", c.name, method, loads, s.writes, c.wantReads)
+			_, hasCopy := c.copies["b"] // the sums show that a token is empty
+			if wantReads := c.differs && hasCopy; (loads > 0) != wantReads {
+				t.Errorf("%s, %s: got %d reads at b, want some: %t", c.name, method, loads, wantReads)
+			}
+			if method == "get" && (s.writes > 0) != c.differs {
+				t.Errorf("%s, %s: got %d writes, want some: %t", c.name, method, s.writes, c.differs)
 			}
 		}
 	}

@@ -265,10 +265,10 @@ func TestCacheStaysWithinBudget(t *testing.T) {
 // TestMissDoesNotBlock checks that other keys are served while a key is being read, and that the requests
 // for that key keep their order.
 func TestMissDoesNotBlock(t *testing.T) {
-	s := newScene(2, func(string) *contents { return nil })
+	s := newScene(2, func(string) *contents { return manyCopies(1) })
 	b := s.cores["b"]
 	b.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "ab", "ab", "", map[string]int{"": 2})}, nil)
-	cold, warm, e := protocol.Key{Type: "t", Name: "cold"}, protocol.Key{Type: "t", Name: "warm"},
+	cold, warm, e := protocol.Key{Type: "t", Name: "k0"}, protocol.Key{Type: "t", Name: "warm"},
 		protocol.Epoch{Version: 5, Number: 1, Member: "a"}
 	b.copies.slot(warm)
 	var answered []uint64
@@ -469,13 +469,13 @@ func TestRepairsStayWithinTheBudget(t *testing.T) {
 // Loads remain.
 func TestLoadsAreBounded(t *testing.T) {
 	const queued = 100
-	s := newScene(1, func(string) *contents { return nil })
+	s := newScene(1, func(string) *contents { return manyCopies(2 * maxParked) })
 	a, loads := s.cores["a"], 0
 	a.Step(0, &SetLimits{protocol.Limits{Queued: queued}}, nil)
 	a.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "a", "a", "", nil)}, nil)
 	for i := range 2 * maxParked {
 		now := protocol.Time(i) * ms
-		call := &Call{ID: uint64(i + 1), Request: protocol.Request{Key: protocol.Key{Type: "t", Name: fmt.Sprint(i)},
+		call := &Call{ID: uint64(i + 1), Request: protocol.Request{Key: protocol.Key{Type: "t", Name: fmt.Sprint("k", i)},
 			Method: "add"}, Deadline: now + 10*ms}
 		for _, x := range a.Step(now, call, nil) {
 			if _, ok := x.(*Load); ok {

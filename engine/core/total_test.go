@@ -139,8 +139,8 @@ func TestPullsInFlightAreLimited(t *testing.T) {
 // Requests leave the inbox when a core takes them. Thousands of large ones could then wait outside the budget.
 func TestWaitingRequestsStayInTheBudget(t *testing.T) {
 	const bytes = 1000
-	s := newScene(3, func(string) *contents { return nil })
-	a, key := s.cores["a"], protocol.Key{Type: "t", Name: "cold"}
+	s := newScene(3, func(string) *contents { return manyCopies(1) })
+	a, key := s.cores["a"], protocol.Key{Type: "t", Name: "k0"}
 	total := a.env.total
 	total.Parked.SetLimit(3 * bytes)
 	total.ColdWrites.SetLimit(bytes)

@@ -44,11 +44,12 @@ func (im Import) Run(ctx context.Context, spool *Spool) (admin.Imported, error) 
 	case im.DryRun:
 		return admin.Imported{}, nil
 	}
-	sendBatches := batch.Send[Record]
+	sendBatches, rows := batch.Send[Record], spool.rowsByToken(im.Type)
 	if spool.hasUnkeyed { // the entries of a log must follow its state, and each other
 		sendBatches = batch.SendInOrder[Record]
+		rows = spool.Rows()
 	}
-	total, err := im.store(ctx, sendBatches, spool.Rows())
+	total, err := im.store(ctx, sendBatches, rows)
 	if err != nil {
 		return total, &StoreError{Stored: total, Err: err}
 	}
@@ -139,7 +140,7 @@ func (im Import) send(ctx context.Context, sendBatches batcher, list iter.Seq2[R
 		}
 		out, err := im.Cluster.ImportBatch(ctx, im.Type, objects, o)
 		if err != nil {
-			return fmt.Errorf("lines %d to %d: %w", batch[0].Line, batch[len(batch)-1].Line, err)
+			return fmt.Errorf("line %d and %s: %w", batch[0].Line, plural.Of(len(batch)-1, "more row", "more rows"), err)
 		}
 		mu.Lock()
 		defer mu.Unlock()

@@ -6,12 +6,15 @@ import (
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash/maphash"
 	"io"
 	"iter"
+	"slices"
 	"time"
 
+	"chainmail/engine/protocol"
 	"chainmail/internal/disk"
 	"chainmail/internal/textio"
 )
@@ -62,7 +65,7 @@ const rowHeadBytes = 16
 // NewSpool reads all rows, and calls progress with their number so far. It fails at the first error of
 // list, or if a key has two different values. name is the file name for error messages.
 func NewSpool(list iter.Seq2[Record, error], name string, progress func(n int)) (*Spool, error) {
-	s, keys := &Spool{}, &keyIndex{seed: maphash.MakeSeed()}
+	s, keys := &Spool{}, new(offsets)
 	defer keys.storage.Close()
 	err := s.write(list, keys, progress)
 	if err == nil {
@@ -87,10 +90,50 @@ func (s *Spool) Rows() iter.Seq2[Record, error] {
 	}
 }
 
+// errStopped ends rowsByToken when its caller does.
+var errStopped = errors.New("stopped")
+
+// rowsByToken is like Rows, in the order of the tokens that the keys have in a type. That is the order of the stores,
+// which then find the place of each write in their caches.
+func (s *Spool) rowsByToken(typ string) iter.Seq2[Record, error] {
+	return func(yield func(Record, error) bool) {
+		var tokens offsets
+		defer tokens.storage.Close()
+		var offset int64
+		for row, err := range s.Rows() {
+			if err == nil {
+				err = tokens.add(uint64(protocol.Key{Type: typ, Name: row.Key}.Token()), offset)
+			}
+			if err != nil {
+				yield(Record{}, err)
+				return
+			}
+			offset += int64(rowHeadBytes + len(row.Key) + len(row.Value))
+		}
+		err := tokens.eachPartition(func(entries []hashedOffset) error {
+			slices.SortFunc(entries, func(a, b hashedOffset) int { return cmp.Compare(a.hash, b.hash) })
+			for _, e := range entries {
+				row, err := readRow(s.from(e.offset))
+				if err != nil {
+					return err
+				}
+				if !yield(row, nil) {
+					return errStopped
+				}
+			}
+			return nil
+		})
+		if err != nil && !errors.Is(err, errStopped) {
+			yield(Record{}, err)
+		}
+	}
+}
+
 // Close frees the storage.
 func (s *Spool) Close() { s.storage.Close() }
 
-func (s *Spool) write(list iter.Seq2[Record, error], keys *keyIndex, progress func(n int)) error {
+func (s *Spool) write(list iter.Seq2[Record, error], keys *offsets, progress func(n int)) error {
+	seed := maphash.MakeSeed()
 	out := bufio.NewWriter(io.NewOffsetWriter(&s.storage, 0))
 	var b []byte
 	for row, err := range list {
@@ -106,7 +149,7 @@ func (s *Spool) write(list iter.Seq2[Record, error], keys *keyIndex, progress fu
 		}
 		if row.Key == "" {
 			s.hasUnkeyed = true
-		} else if err := keys.add(row.Key, s.bytes); err != nil {
+		} else if err := keys.add(maphash.String(seed, row.Key), s.bytes); err != nil {
 			return err
 		}
 		s.count++
@@ -133,7 +176,7 @@ func readRow(r io.Reader) (Record, error) {
 
 // checkKeys returns an error for the first row that gives a key another value. Rows are stored
 // concurrently, so chance would decide between the two.
-func (s *Spool) checkKeys(keys *keyIndex, name string) error {
+func (s *Spool) checkKeys(keys *offsets, name string) error {
 	var conflict error
 	conflictAt := s.bytes // the partitions come in a random order, and the message must not
 	err := keys.eachRepeat(func(firstAt, laterAt int64) (bool, error) {

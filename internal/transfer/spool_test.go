@@ -6,10 +6,13 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"chainmail/engine/protocol"
+	"chainmail/ring"
 )
 
 func TestSpoolBeyondMemory(t *testing.T) {
-	list := make([]Record, partitions*blockBytes/entryBytes) // about half of the partitions fill a block
+	list := make([]Record, blockBytes/entryBytes<<partitionBits) // about half of the partitions fill a block
 	for i := range list {
 		list[i] = Record{Line: i + 1, Key: strconv.Itoa(i), Value: bytes.Repeat([]byte{byte(i)}, 50)}
 	}
@@ -27,6 +30,19 @@ func TestSpoolBeyondMemory(t *testing.T) {
 	}
 	if n != len(list) {
 		t.Errorf("got %d rows, want %d", n, len(list))
+	}
+	var last ring.Token
+	lines := map[int]bool{}
+	for row, err := range spool.rowsByToken("t") {
+		token := protocol.Key{Type: "t", Name: row.Key}.Token()
+		if err != nil || token < last || !bytes.Equal(row.Value, list[row.Line-1].Value) {
+			t.Fatalf("by token: got line %d with token %v after %v, %v", row.Line, token, last, err)
+		}
+		last = token
+		lines[row.Line] = true
+	}
+	if len(lines) != len(list) {
+		t.Errorf("by token: got %d rows, want %d", len(lines), len(list))
 	}
 	for i := range 100 {
 		list = append(list, Record{Line: len(list) + 1, Key: strconv.Itoa(1450 + i)})
