@@ -20,8 +20,16 @@ var parts = map[string]func(a arguments) (values, error){
 	"durable": func(a arguments) (values, error) { return partCluster(a.number(0), "", a.text(1)) },
 	"floor":   func(a arguments) (values, error) { return partFloor(a.number(0)) },
 	"raft":    func(a arguments) (values, error) { return partRaft(a.number(0)) },
-	"etcd":    func(a arguments) (values, error) { return partPeer("etcd", a.number(0), a.text(1), "") },
-	"memory":  func(a arguments) (values, error) { return partMemory(a.number(0), a.text(1)) },
+	"etcd": func(a arguments) (values, error) {
+		if a.text(2) == "restore" {
+			return partEtcdRestore(a.number(0), a.text(1))
+		}
+		return partPeer("etcd", a.number(0), a.text(1), "")
+	},
+	"copy": func(a arguments) (values, error) {
+		return asTest(func(t *testing.T) values { return measureCopy(t, a.number(0)) })
+	},
+	"memory": func(a arguments) (values, error) { return partMemory(a.number(0), a.text(1)) },
 	"change": func(a arguments) (values, error) {
 		return partChange(a.number(0), a.text(1), a.text(2), a.text(3), a.text(4))
 	},

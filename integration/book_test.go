@@ -69,6 +69,10 @@ cluster kv delete greeting
 cluster kv put greeting oops
 `,
 	lostCluster: frequentBackups + `old=$(ls /mnt/backups)
+for i in 1 2 3; do ssh host$i 'systemctl stop; rm -r data/*'; done
+for i in 1 2 3; do ssh host$i systemctl start --no-block; done
+`,
+	"Restore into a new cluster": frequentBackups + `old=$(ls /mnt/backups)
 `,
 	"Most members are down": `kill -9 $(cat $hosts/host2/pid $hosts/host3/pid)
 `,

@@ -87,6 +87,7 @@ chainmail:
   publicPort: 8080
   zoneLabel: rack
   backup: {to: /own-backups, keep: 0, existingSecret: own-keys}
+  bootstrap: {from: /own-backups/old, asOf: "2027-01-05T14:00:00Z"}
   podLabels: {team: own-label}
   podAnnotations: {mesh: own-annotation}
   scaleJob: {podLabels: {team: job-label}, podAnnotations: {mesh: job-annotation}}
@@ -109,7 +110,7 @@ chainmail:
 	}
 	for id, wants := range map[string][]string{
 		"StatefulSet/shop-chainmail": {"own-label", "own-annotation", "own-account", `to = "/own-backups"`, `keep = "0"`,
-			`secretName: "own-keys"`, "CLUSTER_AWS_KEYS_DIR"},
+			`secretName: "own-keys"`, "CLUSTER_AWS_KEYS_DIR", `= "/own-backups/old"`, `= "2027-01-05T14:00:00Z"`},
 		"StatefulSet/shop-second":       {"serviceAccountName: \"shop-second\""},
 		"Job/shop-chainmail-scale":      {"job-label", "job-annotation"},
 		"ServiceAccount/own-account":    {"own-role"},

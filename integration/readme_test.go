@@ -213,6 +213,7 @@ var blockTests = map[string][]func(*testing.T){
 	"deploy/README.md":              {TestInstall}, // and TestChart, on Linux
 	"docs/develop/first-cluster.md": {TestFirstCluster},
 	"docs/develop/libraries.md":     {TestGoGet},
+	"docs/develop/reports.md":       {TestReports},
 	"docs/operate/form.md":          {TestClusterOnOneMachine}, // and TestBook, like all runbooks
 	"docs/reference/http.md":        {TestReferenceCommands},
 	"docs/reference/actors.md":      {TestReferenceCommands},

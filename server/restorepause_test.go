@@ -194,6 +194,37 @@ func TestRestoreDisturbsOnlyItsKeys(t *testing.T) {
 	}
 }
 
+// The tenant "a" has a key of each type. Its restore neither writes nor pauses those of another.
+func TestRestoreOfPrefixDisturbsNoOtherTenant(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s := newPurseScene(t, 3)
+		for _, p := range []purseAt{leftA, leftB, rightA} {
+			s.credit(p, 1000, nil)
+		}
+		s.expect("snapshot restore "+s.file+" --prefix=", exitUsage, "--prefix is empty")
+		s.expect("snapshot restore "+s.file+" left a --prefix a", exitUsage)
+		s.expect("snapshot restore "+s.file+" --prefix z", exitUsage, `begins with "z"`)
+		s.expect("snapshot restore "+s.file+" right --prefix a --overwrite --plan", exitOK, "would be replaced: right/a")
+		restore := s.holdRestore(s.file + " --prefix a")
+
+		s.credit(leftA, 1, rpc.ErrUnavailable)
+		s.credit(rightA, 1, rpc.ErrUnavailable)
+		s.credit(leftB, 1, nil)
+		s.pay(leftB, leftA)
+		s.pay(leftB, rightB)
+		time.Sleep(3 * time.Second) // messages that wait are tried again each second
+		s.wantSum(leftA, 1100)
+		s.wantSum(rightB, 1)
+
+		restore.finish(exitOK, "2 keys restored")
+		s.Skip(0)
+		s.wantSum(leftA, 101)
+		s.wantSum(rightA, 100)
+		s.wantSum(leftB, 1101)
+		s.expect("actors export left --prefix a", exitOK, "1 key and 2 entries") // so its segments are back too
+	})
+}
+
 // startWork credits each of two keys 10 by a workflow and 20,000 by a topic, and the second one 200 by a reminder.
 func (s *purseScene) startWork(paused, other purseAt) {
 	s.t.Helper()

@@ -42,6 +42,8 @@ func main() {
 		err = run()
 	case len(os.Args) == 5 && os.Args[1] == "turns":
 		err = serveTurns(os.Args[2], os.Args[3], os.Args[4])
+	case len(os.Args) == 2 && os.Args[1] == "restore":
+		err = measureRestore()
 	default:
 		go exitWithParent()
 		etcdmain.Main(os.Args)
@@ -64,7 +66,7 @@ func run() error {
 		return err
 	}
 	go exitWithParent()
-	c, err := startCluster(s.Dir, min(s.InFlight, maxConn))
+	c, err := startCluster(s.Dir, "", min(s.InFlight, maxConn))
 	if err != nil {
 		return err
 	}
@@ -83,29 +85,33 @@ func run() error {
 
 // cluster is three servers, and clients of their leader. The servers end with this process.
 type cluster struct {
-	servers []*exec.Cmd
-	leader  string // its URL for clients
-	clients []*clientv3.Client
+	servers   []*exec.Cmd
+	endpoints []string // their URLs for clients
+	leader    string   // one of these
+	clients   []*clientv3.Client
 }
 
-func startCluster(dir string, connections int) (*cluster, error) {
-	c := new(cluster)
-	endpoints, err := c.startServers(dir)
-	if err != nil {
+// startCluster starts a cluster in dir. It is empty, unless snapshot names a file.
+func startCluster(dir, snapshot string, connections int) (c *cluster, err error) {
+	c = new(cluster)
+	if c.endpoints, err = c.startServers(dir, snapshot); err != nil {
 		return nil, err
 	}
-	c.leader, err = leaderOf(endpoints)
-	if err != nil {
+	if c.leader, err = leaderOf(c.endpoints); err != nil {
 		return nil, err
 	}
 	for range connections {
-		client, err := clientv3.New(clientv3.Config{Endpoints: []string{c.leader}, DialTimeout: waitTimeout, Logger: zap.NewNop()})
+		client, err := dial(c.leader)
 		if err != nil {
 			return nil, err
 		}
 		c.clients = append(c.clients, client)
 	}
 	return c, nil
+}
+
+func dial(endpoints ...string) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: waitTimeout, Logger: zap.NewNop()})
 }
 
 func (c *cluster) stop() {
@@ -120,7 +126,7 @@ func (c *cluster) stop() {
 
 // startServers starts three servers as processes of this program. It returns the addresses for
 // clients.
-func (c *cluster) startServers(dir string) (endpoints []string, err error) {
+func (c *cluster) startServers(dir, snapshot string) (endpoints []string, err error) {
 	const servers = 3
 	ports, err := freePorts(2 * servers)
 	if err != nil {
@@ -133,10 +139,15 @@ func (c *cluster) startServers(dir string) (endpoints []string, err error) {
 		all = append(all, fmt.Sprintf("e%d=%s", i, peers[i]))
 	}
 	for i := range servers {
-		server := exec.Command("/proc/self/exe", "--name", fmt.Sprint("e", i), "--data-dir", filepath.Join(dir, fmt.Sprint("e", i)),
-			"--listen-client-urls", endpoints[i], "--advertise-client-urls", endpoints[i],
-			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
-			"--initial-cluster", strings.Join(all, ","), "--log-level", "error")
+		identity := []string{"--name", fmt.Sprint("e", i), "--data-dir", filepath.Join(dir, fmt.Sprint("e", i)),
+			"--initial-advertise-peer-urls", peers[i], "--initial-cluster", strings.Join(all, ",")}
+		if snapshot != "" {
+			if err := restore(snapshot, identity); err != nil {
+				return nil, err
+			}
+		}
+		server := exec.Command("/proc/self/exe", append(identity, "--listen-client-urls", endpoints[i],
+			"--advertise-client-urls", endpoints[i], "--listen-peer-urls", peers[i], "--log-level", "error")...)
 		server.Stderr = os.Stderr
 		if _, err := server.StdinPipe(); err != nil {
 			return nil, err
@@ -163,7 +174,7 @@ func freePorts(count int) (ports []int, err error) {
 
 // leaderOf waits until the servers have a leader, and returns its address.
 func leaderOf(endpoints []string) (string, error) {
-	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: waitTimeout, Logger: zap.NewNop()})
+	c, err := dial(endpoints...)
 	if err != nil {
 		return "", err
 	}

@@ -23,7 +23,7 @@ func serveTurns(dir, keysText, valueBytesText string) error {
 	if err := errors.Join(keysErr, bytesErr); err != nil {
 		return err
 	}
-	c, err := startCluster(dir, maxConn)
+	c, err := startCluster(dir, "", maxConn)
 	if err != nil {
 		return err
 	}

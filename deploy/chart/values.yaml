@@ -24,6 +24,11 @@ backup:
   # ?credentials=role to "to" instead.
   existingSecret: ""
 
+# The snapshot with whose keys a new cluster begins. It has no effect on a cluster that exists.
+bootstrap:
+  from: "" # s3://BUCKET/PREFIX/ID with the credentials of backup, or a path in volumeMounts
+  asOf: "" # a time such as 2027-01-05T14:00:00Z; default: the newest backup
+
 # More configuration; see config.hcl.example. The chart has the blocks server, tls and acl already.
 config: ""
 # More lines of the token file, as "cluster token" prints them. A change needs no restart.

@@ -19,7 +19,7 @@ var Features = []string{
 	4: "restores that pause only their types, imports of any type, erasure, and smaller incremental snapshots",
 	5: "replacements that inherit tokens, cheaper moves and backups of busy keys, marks of erasures, " +
 		"messages that keep zones and types, cordons, new weights, moves of hot keys, " +
-		"offsets that are never issued twice, restores of removed types, and a record that backups are scheduled",
+		"offsets that are never issued twice, restores of removed types or a prefix, and a record that backups are scheduled",
 }
 
 // oldest is the lowest cluster version that this binary supports. It never rises, because what a

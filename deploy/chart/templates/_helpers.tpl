@@ -109,6 +109,10 @@ public_addr = ":{{ . }}"
 server {
   # The first three pods form a cluster, unless a running pod belongs to one already.
   bootstrap_expect = env("POD_INDEX") < 3 ? 3 : 0
+  {{- with (.Values.bootstrap).from }}
+  bootstrap_from   = {{ quote . }}
+  bootstrap_as_of  = {{ quote $.Values.bootstrap.asOf }}
+  {{- end }}
   retry_join = [
     "dns:{{ $domain }}:8621",
     {{- range until 3 }}
