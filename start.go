@@ -284,6 +284,7 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 	default:
 		n.log.Warn("no TLS: everybody on the way between members can read and change everything", "member", n.id, "cluster", mc.Address)
 	}
+	mc.BackupLocations = []string{n.cfg.Backup.To, n.cfg.BootstrapFrom}
 	self, err := member.New(mc, tc)
 	if err != nil {
 		l.Close()

@@ -19,7 +19,12 @@ import (
 // loaded; see membership.Founding. Until the leader has verified a snapshot, another call replaces it. If the leader
 // cannot use it, Bootstrap without ifNeeded forms an empty cluster. Config.Init.From takes the place of a zero from.
 func (c *Coordinator) BootstrapFrom(ctx context.Context, voters map[string]string, from membership.Source, ifNeeded bool) error {
-	from = cmp.Or(from, c.cfg.Init.From)
+	configured := c.cfg.Init.From
+	from = cmp.Or(from, configured)
+	if configured != (membership.Source{}) && from != configured && !ifNeeded { // the leader would put it back
+		return &Refusal{membership.Result{Code: membership.CodeInvalid, Text: "member " + c.cfg.Self.ID +
+			` is configured to begin with another snapshot; change its "bootstrap_from" and "bootstrap_as_of", or name no snapshot`}}
+	}
 	err := c.awaitAndBootstrap(ctx, voters, from)
 	hasSource := from != membership.Source{}
 	if isAlreadyFormed(err) && hasSource {
@@ -80,7 +85,8 @@ func (c *leader) initCluster(p *membership.Placement) {
 	if len(p.Founders) == 0 || slices.ContainsFunc(p.Founders, isUnregistered) {
 		return
 	}
-	if p.IsFounding() && !p.IsLoaded() {
+	// A founder that is gone may have lost what it has loaded. Before the first ring, it can load that again.
+	if p.IsFounding() && (!p.IsLoaded() || slices.ContainsFunc(p.Founders, c.isUnreachable)) {
 		c.superviseFounding(p)
 		return
 	}

@@ -94,6 +94,9 @@ func (c *cli) waitFounded(cmd *cobra.Command, q api.BootstrapRequest) error {
 			return err
 		case p.Founding == nil && !q.IfNeeded: // another bootstrap has come first, or an older member leads
 			return fail(exitFailed, "cluster snapshot restore FILE --overwrite", "the cluster was formed without the snapshot")
+		case !q.IfNeeded && !isFoundedFrom(p.Founding, q):
+			return fail(exitFailed, `remove "server.bootstrap_from", empty all data directories, and begin again`,
+				"the cluster has begun with %s, which the configuration of a member names", oneLine(p.Founding.Plan.File))
 		}
 		if err := c.waitBootstrapped(ctx, cl); err != nil || !p.Founding.IsPlanned() {
 			return err
@@ -111,6 +114,11 @@ func (c *cli) waitFounded(cmd *cobra.Command, q api.BootstrapRequest) error {
 	})
 }
 
+func isFoundedFrom(f *membership.Founding, q api.BootstrapRequest) bool {
+	wanted, _ := founding.NewSource(q.From, q.AsOf) // the member has accepted them
+	return f.From == wanted || f.Plan.File == q.From
+}
+
 // waitLoaded returns the first placement that waits for no snapshot. It fails if a member has a problem with that.
 func (c *cli) waitLoaded(ctx context.Context, cl *api.Client) (p membership.Placement, _ error) {
 	progress := "the member is in no cluster"
@@ -124,7 +132,7 @@ func (c *cli) waitLoaded(ctx context.Context, cl *api.Client) (p membership.Plac
 			c.progress("%s", progress)
 			return false, nil
 		case p.Founding.IsPlanned():
-			return false, fail(exitFailed, "correct that; the member keeps trying, and the same command waits for it", "%s", progress)
+			return false, fail(exitFailed, "correct that; the member keeps trying. Then run: cluster status --wait-ready", "%s", progress)
 		}
 		return false, fail(exitFailed, "nothing is loaded; run the command again, with another --from or --as-of if needed", "%s", progress)
 	})

@@ -1,8 +1,12 @@
 package server
 
 import (
+	"io"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
 
 	"chainmail"
@@ -39,8 +43,17 @@ func TestBootstrapFromSurvivesMistakes(t *testing.T) {
 		a.expect("n1", from+"s3://key:secret@bucket", exitUsage, "credentials")
 		a.expect("n1", from+file+".typo", exitFailed, "no such file", "nothing is loaded")
 		a.expect("n2", "status --wait-ready --timeout 3s", exitGaveUp, "cannot use the snapshot")
+		n2, _ := a.nodes.Load("n2")
+		answer := serveAPI(n2.(*chainmail.Node), httptest.NewRequest("GET", "/readyz", nil))
+		if text, _ := io.ReadAll(answer.Body); answer.StatusCode != 503 || strings.Contains(string(text), file) {
+			t.Errorf("/readyz: got %s, %s, want 503 without the path", answer.Status, text)
+		}
 		a.expect("n2", "change apply --add n1 --yes --timeout 3s", exitUnhealthy, "no ring yet")
 		a.expect("n2", bootstrapThree+" --if-needed --timeout 3s", exitGaveUp, "cannot use the snapshot")
+		if err := syscall.Mkfifo(file+".fifo", 0o600); err != nil {
+			t.Fatal(err)
+		}
+		a.expect("n2", from+file+".fifo", exitFailed, "not a regular file")
 		a.expect("n2", from+file+".damaged", exitFailed, "damaged")
 		a.expect("n3", from+file+" --as-of 2h", exitFailed, "not a directory")
 		a.expect("n3", from+filepath.Dir(file), exitFailed, "no scheduled backups")
@@ -57,6 +70,16 @@ func TestBootstrapGivesUpSnapshotThatCannotBeUsed(t *testing.T) {
 		a.expect("n1", bootstrapThree+" --from "+file+".typo", exitFailed)
 		a.expect("n1", bootstrapThree, exitOK)
 		a.expect("n1", "snapshot restore "+file, exitOK, "1 key restored")
+	})
+}
+
+func TestConfiguredSnapshotNeverReplacesAnotherSilently(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		file := a.saveOld()
+		a.start("set", func(c *chainmail.Config) { c.BootstrapFrom = file })
+		a.expect("set", "bootstrap --voter set=set:1 --from "+file+".other", exitFailed, "bootstrap_from")
+		a.expect("set", "bootstrap --voter set=set:1", exitOK)
+		a.expect("set", "kv get greeting", exitOK, "hello")
 	})
 }
 

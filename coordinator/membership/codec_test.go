@@ -103,6 +103,10 @@ func samplePlacement() *membership.Placement {
 		TypeSets: []membership.TypeSet{{ID: 7, Types: []membership.Type{{Name: "b", Replicas: 1, Methods: []string{"add"},
 			Private: []string{"add"}, Converts: []string{"Name"}, Schema: 1, Indexes: []membership.Index{{Name: "mail", IsUnique: true}},
 			Fields: []membership.Field{{Of: membership.OfState, Path: "Mail", Kind: "string"}}}}}},
+		Founding: &membership.Founding{From: membership.Source{Location: "/backups", AsOf: 1700000000000},
+			Plan: &membership.FoundingPlan{File: "/backups/1.snap", SHA256: "ab", At: 1<<63 + 5, Keys: 2, Entries: 4, Segments: 1,
+				Indexed: []string{"account"}, AbandonedTypes: []string{"cart"}, MissingMembers: []string{"z"}},
+			Loads: []membership.Load{{Member: "a", Start: 1<<63 + 9, Entries: 3, IsDone: true, Problem: "full"}}},
 		Founders: []string{"a"}, Banned: []membership.Ban{{Member: "a", Incarnation: 4}},
 		Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: map[string]int{"": 3, "kv": 2, "b": 1, "a": 1},
 		Running: &ch, History: []membership.Change{ch},
@@ -127,7 +131,7 @@ func samplePlacement() *membership.Placement {
 			Origins: []string{"c0"},
 			Adopted: 18, Restored: 3,
 			Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}},
-			Restores: []membership.RunningRestore{{ID: "r", Types: []string{"account"}, Key: "ada", Began: 18,
+			Restores: []membership.RunningRestore{{ID: "r", Types: []string{"account"}, Key: "ada", Prefix: "a", Began: 18,
 				Continues: "s", IsForeign: true, Origins: []string{"c0"}, NewTypes: map[string]int{"cart": 5}}}}}
 }
 

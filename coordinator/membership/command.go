@@ -50,7 +50,7 @@ type Init struct {
 	// ClusterVersion is the cluster version until the first ring is formed. It is then raised to
 	// the highest version that all members support.
 	ClusterVersion int    `json:",omitempty"`
-	From           Source `json:",omitzero" since:"5"` // the snapshot from which the cluster is founded, if any
+	From           Source `json:",omitempty" since:"5"` // the snapshot from which the cluster is founded, if any
 }
 
 // Register adds a member to the placement, or updates its incarnation, start ID or address.

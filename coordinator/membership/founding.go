@@ -61,12 +61,12 @@ type Load struct {
 
 // FoundingCommand requests a source, fixes the plan, or reports on a load. With From alone, it is a request.
 type FoundingCommand struct {
-	From Source `json:",omitzero" since:"5"`
+	From Source `json:",omitempty" since:"5"`
 	Load *Load  `json:",omitempty" since:"5"`
 
 	// The other fields go with Plan.
 	Plan         *FoundingPlan  `json:",omitempty" since:"5"`
-	Restore      RunningRestore `json:",omitzero" since:"5"` // it begins and ends at once
+	Restore      RunningRestore `json:",omitempty" since:"5"` // it begins and ends at once
 	ImportsUntil uint64         `json:",omitempty" since:"5"`
 	Types        []string       `json:",omitempty" since:"5"` // that have keys
 }
@@ -138,6 +138,9 @@ func (p *Placement) FoundingProgress() string {
 		return "the leader verifies " + f.From.Location
 	case f.Plan == nil:
 		return fmt.Sprintf("the leader verifies %s: %d keys so far", f.From.Location, f.Loads[0].Entries)
+	}
+	if p.IsLoaded() {
+		return "the founders have loaded " + f.Plan.File + "; the first ring waits until all of them answer"
 	}
 	var loads []string
 	for _, id := range p.Founders {

@@ -172,8 +172,11 @@ func (p *draft) checkRegistration(c Register) Result {
 			"read the placement and try again", m.ID, m.Incarnation, c.Seen, old.Incarnation)
 	}
 	// Zone and weight determine replica sets, which may change only by steps with a handoff.
-	isPlaced := p.Places(m.ID) || p.isLoading() && slices.Contains(p.Founders, m.ID)
-	if isPlaced && (old.Zone != m.Zone || old.Weight != m.Weight) {
+	hasMoved := old.Zone != m.Zone || old.Weight != m.Weight
+	if hasMoved && p.isLoading() && slices.Contains(p.Founders, m.ID) {
+		return invalid("member %s loads a snapshot with zone %q and weight %d; start it with those", m.ID, old.Zone, old.Weight)
+	}
+	if hasMoved && p.Places(m.ID) {
 		return invalid("member %s is on the ring with zone %q and weight %d; "+
 			"to change them to %q and %d, remove it first",
 			m.ID, old.Zone, old.Weight, m.Zone, m.Weight)

@@ -164,7 +164,7 @@ func (p *Placement) Unsupported(m Member) Result {
 // this binary does not know.
 func (p *Placement) TooEarly(command []byte) Result {
 	// The command that forms a cluster sets its version.
-	if len(command) == 0 || int(command[0]) <= p.Cluster() || p.ClusterID == "" && command[0] == upgrade.Founding {
+	if len(command) == 0 || int(command[0]) <= p.Cluster() || p.ClusterID == "" && command[0] >= upgrade.Founding {
 		return Result{}
 	}
 	return Result{Code: CodeVersion, Version: p.Version, Text: fmt.Sprintf(

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"time"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
@@ -102,6 +102,9 @@ func (h *clusterHandlers) readyz(w http.ResponseWriter, r *http.Request) error {
 			mark = c.Why
 			status = http.StatusServiceUnavailable
 		}
+		if !c.OK && h.isFounding() { // anybody may ask, and the reason may name the snapshot and its keys
+			mark = "the cluster is being founded from a snapshot; see: cluster status"
+		}
 		text += fmt.Sprintf("%-10s %s\n", c.Name, mark)
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -111,6 +114,11 @@ func (h *clusterHandlers) readyz(w http.ResponseWriter, r *http.Request) error {
 	}
 	fmt.Fprint(w, text)
 	return nil
+}
+
+func (h *clusterHandlers) isFounding() bool {
+	p := h.coord.Placement()
+	return p.IsFounding()
 }
 
 func (h *clusterHandlers) metrics(w http.ResponseWriter, r *http.Request) error {
@@ -166,7 +174,7 @@ type BootstrapRequest struct {
 	Voters   map[string]string `json:"voters"` // id -> host:port of the cluster port
 	IfNeeded bool              `json:"if_needed,omitempty"`
 	// From is a snapshot file or a destination of backups, as the founders find it. The cluster begins with its keys.
-	From string `json:"from,omitempty"`
+	From string    `json:"from,omitempty"`
 	AsOf time.Time `json:"as_of,omitzero"` // chooses the newest backup of From that had ended by then
 }
 
@@ -176,6 +184,9 @@ func (h *clusterHandlers) bootstrap(ctx context.Context, _ *http.Request, q Boot
 			`a bootstrap needs "voters": an object that maps each ID to its address`)
 	}
 	from, err := founding.NewSource(q.From, q.AsOf)
+	if err == nil {
+		err = founding.CheckAccess(from, member.Of(h.node).BackupLocations)
+	}
 	if err != nil {
 		return struct{}{}, problem("bad-request", `"from": %v`, err)
 	}

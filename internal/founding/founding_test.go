@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -19,6 +20,8 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/internal/founding"
 	"chainmail/internal/member"
@@ -336,6 +339,44 @@ func TestDeletedKeyDoesNotReturnWithNewStore(t *testing.T) {
 			if stored := copiesOf(c.Node(i))[key]; protocol.NewPages(stored.Pages).HasState() {
 				t.Errorf("m%d: got the deleted key", i)
 			}
+		}
+	})
+}
+
+// Keys with one replica would be lost if the first ring counted on the load of a founder that is gone.
+func TestFounderThatLosesItsDiskAfterItsLoadLoadsAgain(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		path, _ := saveTown(t, admin.SaveOptions{})
+		ctx, net := t.Context(), chainmailtest.NewNetwork(t)
+		start := func(id string) *chainmail.Node {
+			return must(net.Start(id, func(c *chainmail.Config) {
+				c.Types = town.types()
+				c.RetryJoin = []string{chainmailtest.Address("a"), chainmailtest.Address("b"), chainmailtest.Address("c")}
+				c.BootstrapExpect = 3
+				c.BootstrapFrom = path
+			}))
+		}
+		start("a")
+		start("c")
+		b := start("b")
+		await := func(is func(*membership.Placement) bool) { must(0, coordinator.Of(b).Await(ctx, is)) }
+		net.Delay("a", "b", 50*time.Millisecond) // so that it is killed before its report
+		net.Delay("a", "c", 50*time.Millisecond)
+		await(func(p *membership.Placement) bool { return p.Founding.IsPlanned() })
+		must(0, net.Kill("a"))
+		await(func(p *membership.Placement) bool { return p.LoadOf("c").IsDone })
+		must(0, net.Kill("c"))
+		must(0, os.RemoveAll(net.Dir("c")))
+		start("a")
+		await(func(p *membership.Placement) bool { return p.IsLoaded() || !p.IsFounding() })
+		brief, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		if err := b.WaitReady(brief); err == nil || !strings.Contains(err.Error(), "until all of them answer") {
+			t.Fatalf("without the founder c: got %v, want no ring", err)
+		}
+		must(0, start("c").WaitReady(ctx))
+		if got := count(t, b, drafts); got != residents {
+			t.Errorf("got %d keys with one replica, want %d", got, residents)
 		}
 	})
 }

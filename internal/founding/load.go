@@ -59,7 +59,10 @@ func load(ctx context.Context, self string, p *membership.Placement, in *backup.
 	}
 	l := &loader{self: self, p: p, layout: layout, converter: newConverter(p, plan, in.Head), entries: entries, listings: logs.Listings{}}
 	l.out = &writer{ctx: ctx, store: to, stamp: l.converter.stamp, mayExist: to.Totals().Copies > 0}
-	if err := cmp.Or(l.readAll(ctx, in.Chain, l.addKey), l.writeClaims()); err != nil || plan.Segments == 0 {
+	if err := l.readAll(ctx, in.Chain, l.addKey); err != nil {
+		return err
+	}
+	if err := l.writeClaims(); err != nil || plan.Segments == 0 {
 		return err
 	}
 	return l.readAll(ctx, in.Chain, l.addSegment)

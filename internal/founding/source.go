@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -36,6 +37,21 @@ func NewSource(location string, asOf time.Time) (from membership.Source, _ error
 		from.AsOf = max(asOf.UnixMilli(), 1)
 	}
 	return from, err
+}
+
+// CheckAccess returns an error if a caller's source names a server or credentials that none of the configured
+// locations does. Members would sign requests to that server, or read with rights that nobody has meant for this.
+func CheckAccess(from membership.Source, configured []string) error {
+	accessOf := func(location string) destination.Location {
+		l, _ := destination.Parse(location) // an empty one names nothing
+		return destination.Location{Endpoint: l.Endpoint, Profile: l.Profile, Credentials: l.Credentials}
+	}
+	access := accessOf(from.Location)
+	if access == (destination.Location{}) || slices.ContainsFunc(configured, func(l string) bool { return accessOf(l) == access }) {
+		return nil
+	}
+	return errors.New(`"endpoint", "profile" and "credentials" must be those of the member's "backup.to"; ` +
+		`to use others, put the location into "server.bootstrap_from" of each founder`)
 }
 
 func open(ctx context.Context, from membership.Source) (*backup.Snapshot, error) {

@@ -43,6 +43,8 @@ type Config struct {
 	Logger      hclog.Logger
 	OwnClock    machine.Clock // nil: time.Now
 	ClockFile   ClockFile
+	// BackupLocations has the locations of snapshots that the configuration names. Some may be empty.
+	BackupLocations []string
 }
 
 // StartNumber returns the random ID that distinguishes this process from earlier starts of the

@@ -170,8 +170,8 @@ func (r *restorer) plan() error {
 	if err := r.planVersionAndTypes(); err != nil {
 		return err
 	}
-	if r.Prefix != "" && s.needsRecords { // their names have only a hash of that of the actor
-		return &RefusedError{Reason: "some of the keys have outcomes from cluster version 1, which no prefix selects",
+	if r.Prefix != "" && (s.needsRecords || s.hasImports) { // the names of their records do not contain that of the actor
+		return &RefusedError{Reason: "the snapshot has outcomes from cluster version 1 or earlier, which no prefix selects",
 			Remedy: "restore them by their types and names"}
 	}
 	if !r.in.End.WasRestoring(r.Type) {

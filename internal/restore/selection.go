@@ -49,8 +49,12 @@ func hasPrefix(k snapshot.Key, prefix string, hasMethod snapshot.HasMethod) bool
 	if actor.Type == protocol.OutcomeType || !strings.HasPrefix(actor.Name, prefix) {
 		return false
 	}
-	isTopic := hasMethod(actor.Type, "subscribe") && hasMethod(actor.Type, "seek") || logs.IsOfTopic(keyOf(k), k.Pages)
-	return !isTopic
+	return !isTopic(actor.Type, hasMethod) && !logs.IsOfTopic(keyOf(k), k.Pages)
+}
+
+// isTopic reports whether a type has the methods of a topic or a change feed.
+func isTopic(typ string, has snapshot.HasMethod) bool {
+	return has(typ, "subscribe") && has(typ, "seek") && has(typ, "unsubscribe") && has(typ, "describe")
 }
 
 // isOfAnyActor reports whether k is an imported outcome. That does not name its actor, so it may be that of a
@@ -112,8 +116,8 @@ func isFeed(p *membership.Placement, typ string) bool {
 	if source := p.SourceOf(typ); source != "" { // it is known also if no member has the type any more
 		return source != membership.KindNoSource
 	}
-	has := func(method string) bool { return len(p.Knowing(typ, method)) > 0 }
-	return has("subscribe") && has("seek") && has("unsubscribe") && has("describe") && !has("publish")
+	has := func(typ, method string) bool { return len(p.Knowing(typ, method)) > 0 }
+	return isTopic(typ, has) && !has(typ, "publish")
 }
 
 // isWorkflow reports whether the keys of a type are runs.

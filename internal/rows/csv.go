@@ -98,6 +98,10 @@ func openCSV(r io.Reader, name string, f Format, maxBytes int) (*CSV, error) {
 		c.notes = append(c.notes, fmt.Sprintf("the header is in line %d; what is above it is skipped", h.line))
 	}
 	if h.line > 0 && f.keyPosition() > 0 { // without a header, the first row would be lost
+		if at := f.keyIn(c.header) + 1; at != f.keyPosition() && f.keyPosition() <= len(c.header) {
+			return nil, textio.Errorf(name, h.line, "--key %s may be that column, or column %d with that name; "+
+				"if the file has no header, name the columns with --header", f.Key, at)
+		}
 		c.notes = append(c.notes, fmt.Sprintf("line %d names the columns, and the keys are in column %d; if the file has no "+
 			"header, name them with --header", h.line, f.keyIn(c.header)+1))
 	}
@@ -121,7 +125,7 @@ func (c *CSV) nameColumns() error {
 		switch {
 		case i == keyAt:
 			c.Key = len(c.Columns)
-		case !c.format.reads(name):
+		case !c.format.reads(name) && !slices.Contains(metadataColumns, name):
 			c.skipped = append(c.skipped, i)
 			continue
 		case name == "" && (isSeen[name] || names[keyAt] == ""):
@@ -196,15 +200,17 @@ func (c *CSV) isNull(column int, cell string) bool {
 
 // checkText returns an error if the cell of a column in the current row may not be meant as the text that it is.
 func (c *CSV) checkText(column int, cell string) error {
-	if !strings.Contains(cell, `\`) || c.isQuoted[c.positions[column]] || c.isExport() {
+	if !strings.Contains(cell, `\`) || c.isQuoted[c.positions[column]] {
 		return nil
 	}
 	hasTabs, hasNull := c.separator == "\t", slices.Contains(c.format.Null, databaseNull)
 	switch {
-	case cell == databaseNull && len(c.format.Null) == 0:
+	case cell == databaseNull && (len(c.format.Null) > 0 || c.isExport()): // exports before 0.7.0 did not quote it
+		c.escaped.add(c.line)
+	case cell == databaseNull:
 		return fmt.Errorf(`column %q contains \N, which databases write for no value; if that is meant, add --null '\N', `+
 			"and otherwise quote the cell", c.Columns[column])
-	case !backslashEscape.MatchString(cell):
+	case !backslashEscape.MatchString(cell) || c.isExport():
 	case hasTabs && hasNull:
 		return fmt.Errorf("column %q contains %.40q, in which a database may have escaped a character; "+
 			"export the table as CSV, as with COPY ... (FORMAT csv, HEADER)", c.Columns[column], cell)
@@ -255,7 +261,9 @@ func (c *CSV) pickCells(all []string) ([]string, error) {
 }
 
 // isExport reports whether TableWriter has written the file.
-func (c *CSV) isExport() bool { return isSameName(c.Columns[c.Key], keyColumn) }
+func (c *CSV) isExport() bool {
+	return len(c.format.Header) == 0 && isSameName(c.Columns[c.Key], keyColumn)
+}
 
 // totalLabel matches what spreadsheets call a row of sums. It may also be a real key, so the row is not skipped.
 var totalLabel = regexp.MustCompile(`(?i)^((grand |sub)?totals?|sum|summe|(ins)?gesamt(ergebnis)?):?$`)
@@ -276,7 +284,7 @@ func (c *CSV) Notes() []string {
 		notes = append(notes, fmt.Sprintf("a cell contains a line end in %v", c.multiline))
 	}
 	if c.escaped.count > 0 {
-		notes = append(notes, fmt.Sprintf(`backslashes are stored as they are, also as in \n, in %v`, c.escaped))
+		notes = append(notes, fmt.Sprintf(`backslashes are stored as they are, also in \n and \N, in %v`, c.escaped))
 	}
 	if c.rounded.count > 0 {
 		notes = append(notes, fmt.Sprintf("the key in %v looks like a number that a spreadsheet has rounded; "+

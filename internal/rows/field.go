@@ -2,6 +2,7 @@ package rows
 
 import (
 	"cmp"
+	"encoding/json/jsontext"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,6 +19,8 @@ type field struct {
 
 	isStated bool // the user has named the decimal mark
 	stated   convention
+	// isExported is set if TableWriter has written the file. A spreadsheet may have saved it since.
+	isExported bool
 
 	excluding [2]sample   // by convention, a cell that does not follow it
 	ambiguous sample      // the first cell that is spelled in both conventions, such as 1,234
@@ -63,6 +66,9 @@ func (f *field) observe(cell sample) error {
 	r, err := readCell(f.Kind, cell.text)
 	if err != nil {
 		return fmt.Errorf("column %q contains %.40q, which is %w", f.header, cell.text, err)
+	}
+	if f.isExported && f.Kind == schema.Number && jsontext.Value(cell.text).IsValid() && r[0] != r[1] {
+		r[commaOrDayFirst] = "" // it is spelled as TableWriter does
 	}
 	if f.isStated && r[f.stated] == "" {
 		return fmt.Errorf("column %q contains %.40q, which is no %s with a decimal %s; see --decimal",

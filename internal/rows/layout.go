@@ -32,6 +32,9 @@ const (
 	unguardedKeyColumn = "_id"
 )
 
+// metadataColumns are read also if Format.Columns leaves them out. Otherwise keys would lose their TTLs and logs.
+var metadataColumns = []string{"_expires", "_schema", "_more"}
+
 // column is a column of a typed CSV file.
 type column struct {
 	schema.Column

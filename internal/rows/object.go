@@ -63,20 +63,42 @@ func (o object) names() (names []string) {
 // wrappers are the names under which mongoexport writes an ID, a time or a number.
 var wrappers = []string{"$oid", "$date", "$numberInt", "$numberLong", "$numberDouble", "$numberDecimal"}
 
+// unwrap returns the value in a wrapper, or else its argument. A wrapped number becomes a number of JSON, so
+// that its point is never taken for a thousands separator.
+func unwrap(value jsontext.Value) jsontext.Value {
+	if value.Kind() != '{' {
+		return value
+	}
+	o, _ := parseObject(value)
+	if len(o) != 1 || !slices.Contains(wrappers, o[0].name) {
+		return value
+	}
+	text, _ := scalarText(o[0].value)
+	if number := jsontext.Value(text); strings.HasPrefix(o[0].name, "$number") && number.IsValid() && number.Kind() == '0' {
+		return number
+	}
+	return unwrap(o[0].value)
+}
+
 // scalarText returns the text of a string, a number or a boolean, and reports whether the value is one.
 func scalarText(value jsontext.Value) (text string, isScalar bool) {
-	switch value.Kind() {
+	switch value = unwrap(value); value.Kind() {
 	case '"':
 		b, err := jsontext.AppendUnquote(nil, value)
 		return string(b), err == nil
 	case '0', 't', 'f':
 		return string(value), true
-	case '{':
-		if o, _ := parseObject(value); len(o) == 1 && slices.Contains(wrappers, o[0].name) {
-			return scalarText(o[0].value)
-		}
 	}
 	return "", false
+}
+
+// isNull reports whether the user has said that a value stands for none.
+func (f Format) isNull(value jsontext.Value) bool {
+	if len(f.Null) == 0 {
+		return false
+	}
+	text, isScalar := scalarText(value)
+	return isScalar && slices.Contains(f.Null, text)
 }
 
 // flatReader reads JSON Lines in which each object has its key among its fields.
@@ -121,7 +143,7 @@ func (r *flatReader) next() (line int, o object, keyAt int, err error) {
 		} else if !r.reads(m.name) {
 			continue
 		}
-		if text, _ := scalarText(m.value); m.value.Kind() == '"' && slices.Contains(r.Null, text) {
+		if r.isNull(m.value) {
 			m.value = jsontext.Value("null")
 		}
 		o = append(o, m)

@@ -59,7 +59,7 @@ func findHeaderByShape(start []byte, name string, f Format) (header, error) {
 }
 
 // shapeOf reads the start of a file. If that may have a title, the header is the first record with more than its
-// first cell filled, unless there is none.
+// first cell filled and more cells than the title, unless there is none.
 func shapeOf(start []byte, name, separator string, mayHaveTitle bool) (s shape, _ error) {
 	in := newRecords(bytes.NewReader(start), name, separator, maxKVRecordBytes)
 	for in.lines.Number < maxHeaderLine {
@@ -74,7 +74,7 @@ func shapeOf(start []byte, name, separator string, mayHaveTitle bool) (s shape, 
 		case err != nil:
 			return s, err
 		case names == 0:
-		case s.cells == nil || mayHaveTitle && s.isAlone && !isAlone:
+		case s.cells == nil || mayHaveTitle && s.isAlone && !isAlone && len(s.cells) < len(cells):
 			s = shape{header{separator: separator, line: in.line, names: names, isAlone: isAlone}, cells, true}
 		case len(cells) != len(s.cells):
 			s.isUniform = false

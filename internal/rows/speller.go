@@ -105,8 +105,15 @@ func (s *speller) flatState(line int, members object, keyAt int) (_ []byte, err 
 
 // respell returns a value as a field takes it.
 func (s *speller) respell(f *field, line int, value jsontext.Value) (jsontext.Value, error) {
+	if f.Kind == schema.JSON {
+		return value, nil
+	}
+	if s.isNull(value) {
+		return jsontext.Value("null"), nil
+	}
+	value = unwrap(value)
 	kind := value.Kind()
-	isAsWanted := f.Kind == schema.JSON || f.Kind == schema.Text && kind == '"' && len(s.Null) == 0 ||
+	isAsWanted := f.Kind == schema.Text && kind == '"' ||
 		f.Kind == schema.Number && kind == '0' || f.Kind == schema.Time && new(time.Time).UnmarshalJSON(value) == nil
 	if isAsWanted {
 		return value, nil
@@ -114,10 +121,6 @@ func (s *speller) respell(f *field, line int, value jsontext.Value) (jsontext.Va
 	text, isScalar := scalarText(value)
 	switch trimmed := strings.TrimSpace(text); {
 	case !isScalar || f.Kind == schema.Time && kind == '0': // a number could be seconds or milliseconds
-		return value, nil
-	case kind == '"' && slices.Contains(s.Null, text):
-		return jsontext.Value("null"), nil
-	case f.Kind == schema.Text && kind == '"':
 		return value, nil
 	case f.Kind == schema.Text:
 		return jsontext.Value(quote(text)), nil

@@ -1,7 +1,6 @@
 package rows
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -154,9 +153,6 @@ func (t *Table) observeRows(progress func(n int)) (faults transfer.Faults) {
 func (t *Table) matchColumns(columns []column) error {
 	t.isStateSplit = columns[len(columns)-1].isInState
 	decimal := t.in.format.Decimal
-	if t.in.isExport() && t.in.separator == "," { // as TableWriter writes it, and spreadsheets with a decimal point
-		decimal = cmp.Or(decimal, "point")
-	}
 	t.fields = []*field{newField(columns[0], t.in.Key, decimal)}
 	columns = columns[1:]
 	isMatched := func(c column) bool {
@@ -178,7 +174,9 @@ func (t *Table) matchColumns(columns []column) error {
 		case isMatched(found[0]):
 			return fmt.Errorf("two columns are for %q; delete one", found[0].header)
 		default:
-			t.fields = append(t.fields, newField(found[0], at, decimal))
+			f := newField(found[0], at, decimal)
+			f.isExported = t.in.isExport() && t.in.separator == "," && decimal == ""
+			t.fields = append(t.fields, f)
 		}
 	}
 	if found := findColumns(columns, t.in.Columns[t.in.Key]); len(found) == 1 && !isMatched(found[0]) && !t.in.isExport() {

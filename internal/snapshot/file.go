@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -159,7 +160,7 @@ type LocalDir string
 
 // Open opens the regular file with the given name.
 func (d LocalDir) Open(name string) (File, error) {
-	f, err := os.Open(filepath.Join(string(d), name))
+	f, err := os.OpenFile(filepath.Join(string(d), name), os.O_RDONLY|syscall.O_NONBLOCK, 0) // a FIFO would wait for a writer
 	if err != nil {
 		return nil, err
 	}
