@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"chainmail/coordinator/membership"
 )
 
 // tempDirs returns a data directory for each member. They must be made before the cluster, so that they

@@ -127,7 +127,7 @@ func TestLaterFounderDoesNotCampaign(t *testing.T) {
 		c := newCluster(t)
 		a, b := c.start("a", production), c.start("b", production)
 		all := voters("a", "b")
-		if err := errors.Join(a.writeFirstEntry(c.ctx, all), b.Bootstrap(c.ctx, all, false)); err != nil {
+		if err := errors.Join(a.writeFirstEntry(c.ctx, all, membership.Source{}), b.Bootstrap(c.ctx, all, false)); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -345,7 +345,7 @@ func TestFirstChangeTakesFounders(t *testing.T) {
 		c := newCluster(t)
 		c.start("a", nil)
 		c.start("b", nil)
-		if err := c.members["a"].writeFirstEntry(c.ctx, voters("a", "b", "c")); err != nil {
+		if err := c.members["a"].writeFirstEntry(c.ctx, voters("a", "b", "c"), membership.Source{}); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
@@ -372,7 +372,7 @@ func TestFounderLeftOut(t *testing.T) {
 		c := newCluster(t)
 		c.start("a", nil)
 		c.start("b", nil)
-		if err := c.members["a"].writeFirstEntry(c.ctx, voters("a", "b", "c")); err != nil {
+		if err := c.members["a"].writeFirstEntry(c.ctx, voters("a", "b", "c"), membership.Source{}); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
@@ -399,7 +399,7 @@ func TestFounderIgnoresAnotherCluster(t *testing.T) {
 			other.t.Fatal(err)
 		}
 		defer founder.Close()
-		if err := founder.writeFirstEntry(founder.ctx, own); err != nil {
+		if err := founder.writeFirstEntry(founder.ctx, own, membership.Source{}); err != nil {
 			other.t.Fatal(err)
 		}
 		other.pass(time.Minute)

@@ -39,7 +39,7 @@ const (
 type admission struct {
 	env *env
 
-	limit        atomic.Int64 // 0: none
+	limit        atomic.Int64  // 0: none
 	since        protocol.Time // the last change of the limit
 	rounds, slow int           // that have ended since then
 

@@ -32,7 +32,7 @@ func FromExport(r io.Reader, name string) iter.Seq2[transfer.Record, error] {
 		if row.Line, err = in.Next(&x); err != nil {
 			return row, err
 		}
-		row.Key = x.Name.String()
+		row.Key = x.String()
 		expires = x.Expires.Time
 		if row.Value, err = x.Bytes(); err != nil {
 			return row, textio.Errorf(name, row.Line, "%w", err)

@@ -125,7 +125,9 @@ func (f *newFounders) disturb(r *rand.Rand) bool {
 				f.found.add("operator", "wipe the founder %s: %v", m.id, err)
 			}
 		}
-		isListed := func(ctx context.Context) error { return coordinator.Of(m.node).Await(ctx, internalmember.Of(m.node).IsListedIn) }
+		isListed := func(ctx context.Context) error {
+			return coordinator.Of(m.node).Await(ctx, internalmember.Of(m.node).IsListedIn)
+		}
 		if !f.start(m) || !f.retry("register the founder "+m.id, time.Minute, isListed) {
 			return false
 		}
