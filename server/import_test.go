@@ -513,7 +513,7 @@ func TestImportWaitsForMembers(t *testing.T) {
 		line := "actors import counter --overwrite " + s.file("f", `{"key":"a","state":{"sum":1}}`)
 		restarted := time.Now().Add(20 * time.Second)
 		code, _ := s.runWithFaults(line, func(n int32) error {
-			if n > 1 && time.Now().Before(restarted) {
+			if n > 2 && time.Now().Before(restarted) { // after the columns and the check
 				return errRefused
 			}
 			return nil

@@ -19,7 +19,7 @@ import (
 
 // counts are the numbers of 64 bits in answers that measure or count something, by their names in
 // JSON. Only callers of a counter can bring one of them, its sum, above 2^53.
-var counts = strings.Fields(`adopted after age_ns applied_index archive_bytes at before began bulk_bytes_in
+var counts = strings.Fields(`adopted after age_ns applied_index archive_bytes as_of at before began bulk_bytes_in
 	bulk_bytes_out busy_duration_ns bytes calls clock_offset_ns compaction_debt_bytes disk_bytes duration_ns ended_at
 	ended_version every_ns failed first for_ns free_bytes from id lag last_contact_ns last_error_age_ns last_index
 	left_ms len log_lag marked next offset p50_ns p99_ns raised_from raised_to rate receives_bytes refused_messages

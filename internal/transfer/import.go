@@ -140,7 +140,7 @@ func (im Import) send(ctx context.Context, sendBatches batcher, list iter.Seq2[R
 		}
 		out, err := im.Cluster.ImportBatch(ctx, im.Type, objects, o)
 		if err != nil {
-			return fmt.Errorf("line %d and %s: %w", batch[0].Line, plural.Of(len(batch)-1, "more row", "more rows"), err)
+			return fmt.Errorf("the batch with line %d: %w", batch[0].Line, err)
 		}
 		mu.Lock()
 		defer mu.Unlock()
