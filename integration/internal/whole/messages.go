@@ -143,7 +143,7 @@ func (w *world) checkMessages(n *chainmail.Node) {
 	}
 	switch {
 	case err != nil:
-		w.found.add("messages", "%v", err)
+		w.found.add("messages", "at %s: %v", n.Addr(), err)
 	case sum != 0 && !w.lostSince(phase{}):
 		w.found.add("messages", "the senders add up to %d", sum)
 	}
@@ -163,7 +163,7 @@ func (w *world) sumOfBalances(ctx context.Context, n *chainmail.Node) (sum int, 
 	for _, x := range keys {
 		for name := range x.Pages {
 			if strings.HasPrefix(name, protocol.MessagePrefix) {
-				return 0, fmt.Errorf("sender %s still has the page %s", x.Key, name)
+				return 0, fmt.Errorf("sender %s still has the page %s; the senders are %q", x.Key, name, keys)
 			}
 		}
 		state, err := host.TypeOf(senders).Read(x.Pages)
