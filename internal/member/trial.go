@@ -245,39 +245,6 @@ func (t *trial) runTrial() {
 	}
 }
 
-// tryAll tries all copies of the types that need it, and returns how long that has taken.
-func (t *trial) tryAll(f *host.Findings) (elapsed time.Duration, err error) {
-	others := allBut(t.Placement(), t.ID)
-	for _, d := range t.types() {
-		for page := (protocol.Listing{More: true}); page.More; {
-			began := time.Now()
-			q := protocol.CopyQuery{Index: protocol.ByName, Type: d.Name, After: page.Next, Limit: trialPage, Without: others}
-			if page, err = t.Engine.Copies(t.ctx, q); err != nil {
-				return 0, err
-			}
-			for _, x := range page.Copies {
-				k := protocol.Key{Type: d.Name, Name: x.Name}
-				t.mu.Lock()
-				if pages, isWritten := t.written[k]; isWritten { // they may be newer, and need no second trial
-					x.Pages = pages
-					delete(t.written, k)
-				}
-				t.mu.Unlock()
-				t.tryCopy(f, k, x.Pages)
-			}
-			// A long pass must not cause the next one. But it must end even if writes are faster than their trial.
-			t.mu.Lock()
-			isUrgent := t.writtenBytes > maxWrittenBytes/2 && !t.hasDropped
-			t.mu.Unlock()
-			if isUrgent {
-				t.tryWritten(f)
-			}
-			elapsed += min(time.Since(began), host.MaxPageTime)
-		}
-	}
-	return elapsed, nil
-}
-
 // tryWritten tries the copies that were noted since its last call.
 func (t *trial) tryWritten(f *host.Findings) {
 	t.mu.Lock()
