@@ -45,7 +45,7 @@ func bulkRows() []row {
 		perKey("found/etcd", "a new cluster from a snapshot of 1 million keys: processor time per key, of the command and all members",
 			found, "etcd", source{"etcd 1000000 DIR restore", "restore"}, 1/2.5),
 		perKey("found", "the same", found, "a restore", source{"refill 100000 DIR customer", "restore"}, 8),
-		perKey("export", "an export of these keys by token", export, "by key", source{plain, "export/key"}, 4),
+		perKey("export", "an export of these keys by token: processor time per row", export, "by key", source{plain, "export/key"}, 4),
 		perKey("export/growth", "the same", export, "100,000 keys", source{"found 100000 DIR customer", "export"}, 1/maxTransferGrowth),
 		perKey("export/copy", "the same", export, "PostgreSQL's COPY as JSON", source{"copy 1000000", "copy"}, 1.0/8),
 	}

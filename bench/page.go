@@ -28,6 +28,7 @@ var published = []string{
 	"move/replace/rate", "change/baseline/shrink/time", "change/baseline/shrink/p99",
 	"log/nats/many", "log/nats/one",
 	"transfer/import", "transfer/1m/export/per-row",
+	"bulk/found/etcd", "bulk/found", "bulk/export", "bulk/export/copy", "bulk/found/indexed", "bulk/found/unique",
 	"waits/small/longest",
 }
 

@@ -30,7 +30,7 @@ func (c *copies) startLoad(s *slot) (ready bool) {
 		c.load(s)
 		return true
 	}
-	// New keys that arrive in token order need no read. That saves a third of the row bulk/import.
+	// New keys that arrive in token order need no read. That saves a third of the row transfer/import.
 	if c.sums.isBuilt && c.sums.isKnownEmptyAt(s.token, c.sums.placement.countsOf(s.id.Type)) {
 		c.fill(s, protocol.StoredCopy{}, nil)
 		return true

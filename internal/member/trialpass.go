@@ -28,7 +28,7 @@ func (t *trial) tryAll(f *host.Findings) (elapsed time.Duration, err error) {
 	for name := range t.types() {
 		keys += totals.Types[name].Keys
 	}
-	// The order of the store saves a third of the row bulk/found/indexed, and more with more keys.
+	// The order of the store saves a fifth of the row bulk/found/indexed, and more of bulk/found/unique.
 	if keys*copiesPerSeek >= totals.Copies {
 		err = pass.runByToken()
 	} else {

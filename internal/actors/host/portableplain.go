@@ -11,7 +11,7 @@ import (
 )
 
 // Most fields have the predeclared type string, bool or that of an integer. JSON keeps all their values except invalid
-// UTF-8, so an export need not import them again to find out. That saves a third of the row bulk/export.
+// UTF-8, so an export need not import them again to find out. That saves more than a tenth of the row bulk/export.
 
 // isPlain reports whether f is such a field.
 func (f *ShownField) isPlain() bool {
