@@ -81,6 +81,7 @@ var layers = []layer{
 	{packages: "internal/member"},
 	{packages: "internal/restore internal/transfer", without: httpAPI,
 		why: "an operation is below its interfaces, so that Go programs can call it"},
+	{packages: "internal/founding"},
 	{packages: "internal/rows internal/save", without: httpAPI, why: "Go programs use them without HTTP"},
 	{packages: ".", without: optional + " github.com/hashicorp/hcl/v2", why: "embedders get them only if they import them"},
 	{packages: "chainmailtest server/internal/config internal/api server/metrics"},

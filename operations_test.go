@@ -113,7 +113,7 @@ func TestAdminImportsWhatItExports(t *testing.T) {
 func TestAdminImportChecksAllRowsFirst(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		h, ctx := newHotel(t, chainmailtest.Options{Replicas: 1}), t.Context()
-		for _, last := range []string{`{"key":"c","state":{"Mail":1}}`, `{"key":"c","state":{"Mail":"a"}}`, `{"key":"bob","state":{}}`, `{"key":`} {
+		for _, last := range []string{`{"key":"c","state":{"Mail":[1]}}`, `{"key":"c","state":{"Mail":"a"}}`, `{"key":"bob","state":{}}`, `{"key":`} {
 			_, err := h.admin.Import(ctx, "guest", strings.NewReader(guestRows+last), admin.ImportOptions{})
 			if !errors.Is(err, chainmail.ErrBadInput) || !strings.HasPrefix(err.Error(), "input:4: ") {
 				t.Errorf("%s: got %v, want ErrBadInput in line 4", last, err)
