@@ -72,7 +72,7 @@ cluster kv put greeting oops
 for i in 1 2 3; do ssh host$i 'systemctl stop; rm -r data/*'; done
 for i in 1 2 3; do ssh host$i systemctl start --no-block; done
 `,
-	"Restore into a new cluster": frequentBackups + `old=$(ls /mnt/backups)
+	restoredCluster: frequentBackups + `old=$(ls /mnt/backups)
 `,
 	"Most members are down": `kill -9 $(cat $hosts/host2/pid $hosts/host3/pid)
 `,
@@ -103,8 +103,11 @@ until cluster operator recover --plan >plan 2>&1; do sleep 0.1; done
 `,
 }
 
-// lostCluster is the section of the runbook that TestBackupsInS3 runs too.
-const lostCluster = "If the whole cluster is lost"
+// These are the sections of backupPage that TestBackupsInS3 runs too.
+const (
+	lostCluster     = "If the whole cluster is lost"
+	restoredCluster = "Restore into a new cluster"
+)
 
 // frequentBackups waits until a scheduled backup has a key, and has ended before the current second.
 const frequentBackups = `cluster kv put greeting hello
@@ -141,6 +144,7 @@ ssh host4 systemctl enable --now cluster-agent
 const atOnce = 4
 
 const (
+	backupPage = "../docs/operate/backup.md"
 	formPage   = "../docs/operate/form.md"
 	alertsPage = "../docs/operate/alerts.md"
 

@@ -142,7 +142,7 @@ func (c *cluster) awaitNewBackup() {
 	c.awaitBackups("a backup is made", func(b *admin.BackupStatus) bool { return b.Last.After(now) && b.Error == "" })
 }
 
-// A shop backs itself up while its leader and its store fail. Then it loses all disks, and is restored by the runbook.
+// A shop backs itself up while its leader and its store fail. Then it loses all disks, and returns by the runbook.
 func TestBackupsInS3(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	s := startSeaweed(t)
@@ -222,15 +222,32 @@ func TestBackupsInS3(t *testing.T) {
 			t.Errorf("%s has the secret key", m.Log())
 		}
 	}
+	wantBooks := func(what string) {
+		t.Helper()
+		if got := books.FindString(runScript("cluster audit")); got != want || got == "" {
+			t.Errorf("the %s cluster has %q, want %q", what, got, want)
+		}
+	}
+	var voters []string
+	for i, m := range c.members {
+		c.must(m.Configure(settings))
+		c.must(m.Start())
+		voters = append(voters, fmt.Sprintf("m%d=host%[1]d:8621", i+1), m.ID+"="+m.Cluster)
+	}
+	t.Log(runScript(strings.NewReplacer(voters...).Replace(code(t, backupPage, lostCluster, "sh"))))
+	wantBooks("founded")
+	for _, m := range c.members {
+		c.must(m.Kill())
+	}
+
+	t.Log("the same backup is restored into an empty cluster")
 	kept := slices.Concat(s.keys(), others)
 	c = startClusterWith(t, tickets, 3, settings, nil)
 	c.awaitNewBackup()
-	t.Log(runScript(code(t, "../docs/operate/backup.md", lostCluster, "sh")))
+	t.Log(runScript(code(t, backupPage, restoredCluster, "sh")))
 	file := regexp.MustCompile(`using (\S+),`).FindStringSubmatch(runScript(`cluster snapshot verify "/mnt/backups/$old" 2>&1`))[1]
 	runScript("cluster snapshot verify '" + file + "'")
-	if got := books.FindString(runScript("cluster audit")); got != want || got == "" {
-		t.Errorf("the new cluster has %q, want %q", got, want)
-	}
+	wantBooks("restored")
 	first := "shop/" + c.placement().ClusterID + "/"
 	all := s.keys()
 	first = all[slices.IndexFunc(all, func(key string) bool { return strings.HasPrefix(key, first) })]
