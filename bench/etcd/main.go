@@ -94,10 +94,12 @@ type cluster struct {
 // startCluster starts a cluster in dir. It is empty, unless snapshot names a file.
 func startCluster(dir, snapshot string, connections int) (c *cluster, err error) {
 	c = new(cluster)
-	if c.endpoints, err = c.startServers(dir, snapshot); err != nil {
+	c.endpoints, err = c.startServers(dir, snapshot)
+	if err != nil {
 		return nil, err
 	}
-	if c.leader, err = leaderOf(c.endpoints); err != nil {
+	c.leader, err = leaderOf(c.endpoints)
+	if err != nil {
 		return nil, err
 	}
 	for range connections {

@@ -103,13 +103,14 @@ func (in Input) objects(state []schema.Column) (*transfer.Spool, error) {
 	}
 	notes, err := s.finish()
 	in.noteAll(notes)
-	if err == nil && !s.hasGuessed() {
+	if err != nil {
+		spool.Close()
+		return nil, err
+	}
+	if !s.hasGuessed() {
 		return spool, nil
 	}
 	spool.Close()
-	if err != nil {
-		return nil, err
-	}
 	size, _ := copied.Seek(0, io.SeekCurrent) // cannot fail
 	return in.spool(fromLines(io.NewSectionReader(&storage, 0, size), s))
 }

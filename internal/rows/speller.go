@@ -91,7 +91,8 @@ func (s *speller) flatState(line int, members object, keyAt int) (_ []byte, err 
 			return nil, fmt.Errorf("two names are for the field %q; read one of them with --columns", f.Name)
 		default:
 			m.name = f.Name
-			if m.value, err = s.respell(f, line, m.value); err != nil {
+			m.value, err = s.respell(f, line, m.value)
+			if err != nil {
 				return nil, err
 			}
 			state = append(state, m)

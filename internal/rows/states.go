@@ -42,7 +42,8 @@ func nextExported(in *JSONLines, s *speller, row *transfer.Row) (int, error) {
 	}
 	*row = spelled.Row
 	row.Expires = spelled.Expires.Time
-	if row.State, err = s.respellState(line, row.State); err != nil {
+	row.State, err = s.respellState(line, row.State)
+	if err != nil {
 		return line, textio.Errorf(s.name, line, "%w", err)
 	}
 	return line, nil
@@ -53,7 +54,8 @@ func nextFlat(in *flatReader, s *speller, row *transfer.Row) (int, error) {
 	if err != nil {
 		return line, err
 	}
-	if row.Key, err = keyOf(members[keyAt]); err == nil {
+	row.Key, err = keyOf(members[keyAt])
+	if err == nil {
 		row.State, err = s.flatState(line, members, keyAt)
 	}
 	if err != nil {
