@@ -117,7 +117,10 @@ func (f *Findings) await(d *Type, run func() stateTrial) stateTrial {
 		return noResult
 	}
 	result := make(chan stateTrial, 1)
-	go func() { result <- run() }()
+	go func() {
+		growStack(0) // saves a quarter of the row bulk/found/indexed
+		result <- run()
+	}()
 	timeout := time.NewTimer(trialTimeout)
 	defer timeout.Stop()
 	select {
