@@ -209,7 +209,10 @@ type Position struct {
 
 // Compare returns -1, 0 or 1 if p is before, equal to or after o.
 func (p Position) Compare(o Position) int {
-	return cmp.Or(cmp.Compare(p.At, o.At), strings.Compare(p.Key.Type, o.Key.Type), strings.Compare(p.Key.Name, o.Key.Name))
+	if p.At != o.At { // cmp.Or would compare the names in any case
+		return cmp.Compare(p.At, o.At)
+	}
+	return cmp.Or(strings.Compare(p.Key.Type, o.Key.Type), strings.Compare(p.Key.Name, o.Key.Name))
 }
 
 // Direction is the order in which a listing reads an index.

@@ -6,24 +6,16 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
-	"chainmail/internal/actors/host"
 	"chainmail/internal/actors/logs"
 	"chainmail/internal/backup"
 	"chainmail/internal/restore"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
-)
-
-// maxClaimBytes bounds the claims that are sorted in memory. Each counts with claimOverhead more than its texts.
-const (
-	maxClaimBytes = 16 << 20
-	claimOverhead = 160
 )
 
 // loader writes one founder's copies to its store. It reads the snapshot once, and again if that has segments:
@@ -36,15 +28,8 @@ type loader struct {
 	out       *writer
 	entries   *atomic.Int64
 
-	listings   logs.Listings // of this member's segments
-	claims     []claim       // of this member; their tokens are in no order
-	claimBytes int
-}
-
-// claim is the claim of a unique value, which a snapshot does not contain.
-type claim struct {
-	at            protocol.Position
-	holder, token string
+	listings logs.Listings // of this member's segments
+	claims   claimBatch
 }
 
 // load writes the copies of the member self. It skips those that the store has from an earlier attempt.
@@ -130,51 +115,4 @@ func (l *loader) addSegment(saved snapshot.Key) error {
 		return fmt.Errorf("segment %s: %w", k.Hashed(), err)
 	}
 	return l.out.add(k, k.Token(), pages)
-}
-
-// addClaims notes this member's claims of a key that keeps its entries.
-func (l *loader) addClaims(k protocol.Key, saved snapshot.Key) error {
-	set, keepsEntries := l.converter.keepsEntries(saved)
-	if !keepsEntries {
-		return nil
-	}
-	for page, token := range saved.Pages {
-		term, isTerm := strings.CutPrefix(page, protocol.TermPrefix)
-		if !isTerm || len(token) == 0 {
-			continue
-		}
-		index, _ := protocol.ParseTerm(term)
-		key := host.ClaimKey(k.Type, term)
-		if at := key.Token(); set.Has(index+protocol.ClaimedSuffix) && l.isOwn(key, at) {
-			l.claims = append(l.claims, claim{protocol.Position{At: uint64(at), Key: key}, k.Name, string(token)})
-			l.claimBytes += len(key.Name) + len(k.Name) + claimOverhead
-		}
-	}
-	if l.claimBytes < maxClaimBytes {
-		return nil
-	}
-	return l.writeClaims()
-}
-
-// writeClaims writes the claims so far. After a declared loss, two keys may have a token for one value. The first
-// in the snapshot then gets the claim, on each founder, wherever its batches end.
-func (l *loader) writeClaims() error {
-	if err := l.out.flush(); err != nil {
-		return err
-	}
-	slices.SortStableFunc(l.claims, func(a, b claim) int { return a.at.Compare(b.at) })
-	out := *l.out
-	out.mayExist = true
-	for _, c := range slices.CompactFunc(l.claims, func(a, b claim) bool { return a.at == b.at }) {
-		changes, err := host.ClaimPages(c.holder, c.token)
-		if err == nil {
-			err = out.add(c.at.Key, ring.Token(c.at.At), pagesOf(changes))
-		}
-		if err != nil {
-			return err
-		}
-	}
-	l.claims = l.claims[:0]
-	l.claimBytes = 0
-	return out.flush()
 }
