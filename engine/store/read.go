@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"slices"
 
 	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
@@ -52,6 +53,7 @@ func (r *record) readPages(inline []byte) (pages []protocol.Page, err error) {
 	if r.large {
 		pages, err = r.readPageRecords()
 	}
+	pages = slices.Grow(pages, int(min(r.pages, uint64(len(inline))))) // a damaged count must not allocate more
 	in := reader{binenc.NewReader(inline)}
 	for in.More() {
 		pages = append(pages, in.page(in.Text(), r.Meta.Stamp))

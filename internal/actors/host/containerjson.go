@@ -123,7 +123,7 @@ func (f *ShownField) isWellFormed() bool {
 }
 
 func (f *ShownField) keyType() reflect.Type {
-	key, _ := reflect.New(f.goType()).Interface().(anyContainer).types()
+	key, _ := reflect.New(f.field.typ).Interface().(anyContainer).types()
 	return key
 }
 
@@ -136,7 +136,7 @@ func (f *ShownField) numbered(n uint64) string {
 func (f *ShownField) parse(text json.RawMessage, first uint64) error {
 	switch f.layout {
 	case "":
-		v, err := parseValue(text, f.goType())
+		v, err := parseValue(text, f.field.typ)
 		if err != nil || codec.IsZero(v.Elem()) { // a zero value has no page
 			return err
 		}

@@ -13,7 +13,7 @@ func (d *Type) ImportedValueBytes() (n int) {
 	for _, f := range d.plan {
 		switch {
 		case !f.isContainer:
-			n = max(n, codec.MaxValueBytes(reflect.PointerTo(d.State.FieldByIndex(f.index).Type)))
+			n = max(n, codec.MaxValueBytes(reflect.PointerTo(f.typ)))
 		case f.elem != nil: // each element becomes a page
 			n = max(n, codec.MaxValueBytes(reflect.PointerTo(f.elem))+budget.PageBytes)
 		}

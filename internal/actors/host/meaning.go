@@ -33,7 +33,7 @@ func (d *Type) samplePages(version int, fields []field, text string) protocol.Pa
 		if f.isContainer {
 			continue
 		}
-		v := reflect.New(d.State.FieldByIndex(f.index).Type)
+		v := reflect.New(f.typ)
 		d.fillSample(v.Elem(), text, maxShapeDepth)
 		_ = try(func() error { // a field that cannot be encoded stays zero
 			b, err := f.page.Encode(v.Interface())
@@ -143,7 +143,7 @@ func (x *fieldDiff) comparePages(path string, f field, before, after []byte) {
 func (x *fieldDiff) normalize(f field, page []byte) ([]byte, error) {
 	t := f.elem
 	if !f.isContainer {
-		t = x.d.State.FieldByIndex(f.index).Type
+		t = f.typ
 	}
 	v := reflect.New(t).Interface()
 	if page != nil {

@@ -82,24 +82,15 @@ func (d *Type) CheckPortable() error {
 	return nil
 }
 
-// exportedName returns the name of the field plan[i] in Portable.State, or "" if it is not there.
-func (d *Type) exportedName(i int) string {
-	f := &d.plan[i]
-	if f.isLog || slices.ContainsFunc(d.plan[:i], func(other field) bool { return other.jsonName == f.jsonName }) {
-		return ""
-	}
-	return f.jsonName
-}
-
 // Columns describes the fields of Portable.State.
 func (d *Type) Columns() []schema.Column {
 	all := []schema.Column{}
-	for i, f := range d.plan {
+	for _, f := range d.plan {
 		c := schema.Column{Kind: schema.JSON}
 		if !f.isContainer { // the options of a state's tags do not apply, so its own struct would give wrong columns
-			c = schema.ColumnsOf(reflect.StructOf([]reflect.StructField{{Name: "Field", Type: d.State.FieldByIndex(f.index).Type}}))[0]
+			c = schema.ColumnsOf(reflect.StructOf([]reflect.StructField{{Name: "Field", Type: f.typ}}))[0]
 		}
-		c.Name = d.exportedName(i)
+		c.Name = f.exportedName
 		if c.Name != "" {
 			all = append(all, c)
 		}
@@ -141,7 +132,7 @@ func (d *Type) exportFields(p *Portable, pages map[string][]byte) error {
 	isInState := make(map[string]bool, len(d.plan))
 	state := append(make([]byte, 0, 128), '{')
 	for i := range d.plan {
-		name := d.exportedName(i)
+		name := d.plan[i].exportedName
 		if name == "" {
 			continue
 		}
@@ -161,12 +152,24 @@ func (d *Type) exportFields(p *Portable, pages map[string][]byte) error {
 		}
 	}
 	p.State = append(bytes.TrimSuffix(state, []byte(",")), '}')
-	for _, name := range slices.Sorted(maps.Keys(pages)) {
+	return d.exportRaw(p, pages, isInState)
+}
+
+// exportRaw adds to Raw the pages of all fields that State does not express.
+func (d *Type) exportRaw(p *Portable, pages map[string][]byte, isInState map[string]bool) error {
+	var names []string
+	for name := range pages {
+		if field, _, _ := strings.Cut(name, "/"); !isInState[field] {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	for _, name := range names {
 		field, _, _ := strings.Cut(name, "/")
 		if log, ok := strings.CutPrefix(name, protocol.LogPrefix); ok && !d.isLog(strings.Split(log, "/")[0]) {
 			return fmt.Errorf("this member lacks the log of the page %.100q; finish the rollout, or let Migrate remove it", name)
 		}
-		if _, isLog := pages[logs.PagePrefix(field)]; !isInState[field] && !isLog && isPortablePage(name) {
+		if _, isLog := pages[logs.PagePrefix(field)]; !isLog && isPortablePage(name) {
 			put(&p.Raw, field, binenc.Append(binenc.Append(p.Raw[field], name[len(field):]), pages[name]))
 		}
 	}
@@ -178,7 +181,7 @@ func (d *Type) fieldTexts(pages map[string][]byte) ([]json.RawMessage, error) {
 	texts := make([]json.RawMessage, len(d.plan))
 	var budget rowBudget
 	for i := range d.plan {
-		if d.exportedName(i) == "" {
+		if d.plan[i].exportedName == "" {
 			continue
 		}
 		f := d.shownField(d.plan[i], pages)
@@ -235,7 +238,7 @@ func (f *ShownField) exported() (json.RawMessage, error) {
 	if f.Container != "" {
 		return f.whole()
 	}
-	v, err := f.decodePage(f.field.name, f.goType())
+	v, err := f.decodePage(f.field.name, f.field.typ)
 	if err != nil {
 		return nil, err
 	}
@@ -265,7 +268,7 @@ func (f *ShownField) survives(text json.RawMessage) bool {
 	if text == nil || again.parse(text, f.first()) != nil {
 		return false
 	}
-	names, againNames, t := []string{f.field.name}, []string{f.field.name}, f.goType()
+	names, againNames, t := []string{f.field.name}, []string{f.field.name}, f.field.typ
 	if f.Container != "" {
 		names = f.entryNames()
 		againNames = again.entryNames()
@@ -342,7 +345,7 @@ func (d *Type) importFields(p *Portable, pages map[string][]byte) error {
 	first := maps.Clone(p.First)
 	rawTexts := map[int]json.RawMessage{} // of the fields that are also in Raw, by their index in the plan
 	for i := range d.plan {
-		name := d.exportedName(i)
+		name := d.plan[i].exportedName
 		if name == "" {
 			continue
 		}
@@ -438,7 +441,7 @@ var errEdited = errors.New(`it was changed, but "raw" contains its stored form; 
 func (d *Type) checkUnedited(texts map[int]json.RawMessage, p *Portable, pages map[string][]byte) error {
 	stored := sync.OnceValues(func() ([]json.RawMessage, error) { return d.fieldTexts(pages) })
 	for _, i := range slices.Sorted(maps.Keys(texts)) {
-		f, name := d.shownField(d.plan[i], pages), d.exportedName(i)
+		f, name := d.shownField(d.plan[i], pages), d.plan[i].exportedName
 		export := func() (json.RawMessage, error) {
 			all, err := stored()
 			return all[i], err

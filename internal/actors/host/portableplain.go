@@ -15,7 +15,7 @@ import (
 
 // isPlain reports whether f is such a field.
 func (f *ShownField) isPlain() bool {
-	t := f.goType()
+	t := f.field.typ
 	isInteger := t.Kind() >= reflect.Int && t.Kind() <= reflect.Uint64
 	isScalar := isInteger || t.Kind() == reflect.String || t.Kind() == reflect.Bool
 	return isScalar && t.PkgPath() == "" && codec.Base(f.d.Codec) != nil

@@ -71,7 +71,7 @@ func (d *Type) stateFields() []membership.Field {
 		s.add(name, membership.KindGroup)
 	}
 	for _, f := range d.plan {
-		t := d.State.FieldByIndex(f.index).Type
+		t := f.typ
 		if !f.isContainer {
 			s.addEncoded(f.name, t)
 			continue

@@ -48,7 +48,7 @@ type LogSummary struct {
 // ShownTypes yields the JSON name and the type of each field in the result of ShowState.
 func (d *Type) ShownTypes(yield func(string, reflect.Type) bool) {
 	for _, f := range d.plan {
-		t := d.State.FieldByIndex(f.index).Type
+		t := f.typ
 		if f.isLog {
 			t = reflect.TypeFor[LogSummary]()
 		} else if f.isContainer {
@@ -132,7 +132,7 @@ func (d *Type) ShowFields(pages map[string][]byte) (fields []ShownField, _ error
 func (d *Type) shownField(f field, pages map[string][]byte) ShownField {
 	x := ShownField{Name: f.jsonName, d: d, field: f, pages: pages}
 	if f.isContainer {
-		x.layout = layoutOf(reflect.New(d.State.FieldByIndex(f.index).Type).Interface().(anyContainer))
+		x.layout = layoutOf(reflect.New(f.typ).Interface().(anyContainer))
 		x.Container, _, _ = strings.Cut(x.layout, " ")
 	}
 	return x
@@ -163,10 +163,8 @@ func (d *Type) ReadAll(pages map[string][]byte) (any, error) {
 
 // Value returns the value of a field that is not a container.
 func (f *ShownField) Value() (json.RawMessage, error) {
-	return f.showPage(f.field.name, f.goType())
+	return f.showPage(f.field.name, f.field.typ)
 }
-
-func (f *ShownField) goType() reflect.Type { return f.d.State.FieldByIndex(f.field.index).Type }
 
 func (f *ShownField) summary(detail Detail) ContainerSummary {
 	s := ContainerSummary{Pages: len(f.entryNames()), First: f.first()}

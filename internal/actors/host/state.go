@@ -20,7 +20,9 @@ import (
 type field struct {
 	name         string // of its page; the pages of a container begin with this name and "/"
 	jsonName     string // in ShowState; "" if the tag json:"-" hides it
+	exportedName string // in Portable.State; "" for a log, and if an earlier field has the same jsonName
 	index        []int  // see reflect.Value.FieldByIndex
+	typ          reflect.Type
 	isContainer  bool
 	isLog        bool          // it is a container too
 	isComparable bool          // comparing with == detects every change, see codec.IsComparable
@@ -43,7 +45,15 @@ func (d *Type) makePlan() error {
 	if d.State.Kind() != reflect.Struct {
 		return fmt.Errorf("the state %s is not a struct", d.State)
 	}
-	return d.addFields(d.State, field{}, map[string]string{})
+	err := d.addFields(d.State, field{}, map[string]string{})
+	isTaken := map[string]bool{}
+	for i, f := range d.plan {
+		if !f.isLog && !isTaken[f.jsonName] {
+			d.plan[i].exportedName = f.jsonName
+		}
+		isTaken[f.jsonName] = true
+	}
+	return err
 }
 
 // addFields validates the persisted fields of the struct t, names their pages, and adds them to
@@ -69,7 +79,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		if !hasTag {
 			tag = f.Name
 		}
-		x := field{name: tag, jsonName: jsonName(f, tag, parent), index: slices.Concat(parent.index, f.Index)}
+		x := field{name: tag, jsonName: jsonName(f, tag, parent), index: slices.Concat(parent.index, f.Index), typ: f.Type}
 		if parent.name != "" {
 			x.name = parent.name + "." + tag
 		}
