@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -64,15 +65,9 @@ func (o operator) Restore(ctx context.Context, from string, opt admin.RestoreOpt
 
 func (o operator) Export(ctx context.Context, typ string, w io.Writer, opt admin.ExportOptions) (admin.Exported, error) {
 	cluster := transfer.Member{Self: o.n.self}
-	out := rows.ToLines(w)
-	if opt.CSV || opt.NoFormulaGuard {
-		columns, err := cluster.Columns(ctx, typ)
-		if err != nil {
-			return admin.Exported{}, err
-		}
-		layout := rows.LayoutOf(columns)
-		layout.IsUnguarded = opt.NoFormulaGuard
-		out = rows.ToTable(w, layout)
+	out, err := rows.ToStates(ctx, w, cluster, typ, opt)
+	if err != nil {
+		return admin.Exported{}, err
 	}
 	return transfer.Export(out, transfer.Rows(ctx, cluster, typ, transfer.FirstQuery(opt.Prefix, opt.After, opt.ByToken)))
 }
@@ -88,10 +83,10 @@ func (o operator) Import(ctx context.Context, typ string, r io.Reader, opt admin
 		Null: opt.Null, Separator: opt.Separator, Decimal: opt.Decimal}
 	var notes []string
 	in := rows.Input{Reader: contextReader{ctx, r}, Name: x.Name, Format: format,
-		Note: func(text string) { notes = append(notes, importFlags.Replace(text)) }, Progress: func(int) {}}
+		Note: func(text string) { notes = append(notes, withOptionNames(text)) }, Progress: func(int) {}}
 	spool, err := in.States(columns)
 	if err != nil {
-		return admin.Imported{Notes: notes}, errorx.WithCause(errors.New(importFlags.Replace(err.Error())), classify(err))
+		return admin.Imported{Notes: notes}, errorx.WithCause(errors.New(withOptionNames(err.Error())), classify(err))
 	}
 	defer spool.Close()
 	total, err := x.Run(ctx, spool)
@@ -99,7 +94,18 @@ func (o operator) Import(ctx context.Context, typ string, r io.Reader, opt admin
 	return total, classify(err)
 }
 
-// importFlags turns the flags in the advice of package rows into options.
+// withOptionNames turns the flags in the advice of package rows into options. It keeps what that quotes from the file.
+func withOptionNames(text string) string {
+	return flagOrQuote.ReplaceAllStringFunc(text, func(match string) string {
+		if strings.HasSuffix(match, `"`) {
+			return match
+		}
+		return importFlags.Replace(match)
+	})
+}
+
+var flagOrQuote = regexp.MustCompile(`"actors import" reads with --csv|--\w+|"(\\.|[^"\\])*"`)
+
 var importFlags = strings.NewReplacer("--key", "ImportOptions.KeyColumn", "--encoding", "ImportOptions.Encoding",
 	"--header", "ImportOptions.Header", "--columns", "ImportOptions.Columns", "--null", "ImportOptions.Null",
 	"--separator", "ImportOptions.Separator", "--decimal", "ImportOptions.Decimal",

@@ -127,9 +127,13 @@ func TestAdminImportChecksAllRowsFirst(t *testing.T) {
 				t.Errorf("%q with %+v: got %v, want ErrBadInput that names an option", text, o, err)
 			}
 		}
+		_, err := h.admin.Import(ctx, "guest", strings.NewReader("--null,Mail\na,b\n"), admin.ImportOptions{KeyColumn: "id"})
+		if err == nil || !strings.Contains(err.Error(), `"--null"`) {
+			t.Errorf("got %v, want an error that quotes the header as it is", err)
+		}
 		canceled, cancel := context.WithCancel(ctx)
 		cancel()
-		_, err := h.admin.Import(canceled, "guest", strings.NewReader(guestRows), admin.ImportOptions{})
+		_, err = h.admin.Import(canceled, "guest", strings.NewReader(guestRows), admin.ImportOptions{})
 		wantError(t, "canceled", err, context.Canceled)
 		if got := h.export("guest", admin.ExportOptions{}); got != "" {
 			t.Errorf("got %s, want no key", got)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chainmail/admin"
 	"chainmail/internal/actors/kinds"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
@@ -21,13 +22,8 @@ func actorsExportCmd(c *cli) *cobra.Command {
 	x := c.addExportFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return x.run(cmd, args[0], func(ctx context.Context, cl *api.Client, to io.Writer) (transfer.Writer, error) {
-			if !*isCSV && !*isUnguarded && !hasCSVName(x.file) {
-				return rows.ToLines(to), nil
-			}
-			columns, err := cl.Columns(ctx, args[0])
-			layout := rows.LayoutOf(columns)
-			layout.IsUnguarded = *isUnguarded
-			return rows.ToTable(to, layout), err
+			format := admin.ExportOptions{CSV: *isCSV || hasCSVName(x.file), NoFormulaGuard: *isUnguarded}
+			return rows.ToStates(ctx, to, cl, args[0], format)
 		})
 	}
 	return cmd

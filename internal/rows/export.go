@@ -2,15 +2,25 @@ package rows
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"io"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/internal/transfer"
 )
 
-// ToLines returns the Writer of the files that Input.States reads as JSON Lines.
-func ToLines(w io.Writer) transfer.Writer { return linesWriter{bufio.NewWriter(w)} }
+// ToStates returns the Writer of the files that Input.States reads. It heeds only the format in o.
+func ToStates(ctx context.Context, w io.Writer, c transfer.Cluster, typ string, o admin.ExportOptions) (transfer.Writer, error) {
+	if !o.CSV && !o.NoFormulaGuard {
+		return linesWriter{bufio.NewWriter(w)}, nil
+	}
+	columns, err := c.Columns(ctx, typ)
+	layout := LayoutOf(columns)
+	layout.IsUnguarded = o.NoFormulaGuard
+	return ToTable(w, layout), err
+}
 
 type linesWriter struct{ out *bufio.Writer }
 

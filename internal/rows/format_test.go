@@ -126,6 +126,7 @@ func TestFormatOfStates(t *testing.T) {
 		{`{"ID":7.0,"Name":5,"count":"1 234","active":"yes","born":"2024-03-15 10:00:00+0000"}`, Format{Key: "id"},
 			`7={"id":7,"name":"5","count":1234,"active":true,"born":"2024-03-15T10:00:00Z"}`},
 		{`{"k":"a","count":{"$numberLong":"9"},"born":{"$date":"2024-03-15T10:00:00.000+0100"}}`, k, `"born":"2024-03-15T10:00:00+01:00"`},
+		{`{"k":{"$numberDouble":"7.0"},"count":1}`, k, `7={"count":1}`},
 		{`{"k":"a","price":{"$numberDecimal":"2.500"}}`, comma, `a={"price":2.500}`},
 		{`{"k":"a","count":-999}`, Format{Key: "k", Null: names("-999")}, `a={"count":null}`},
 		{`{"key":"a","state":{"count":-999}}`, Format{Null: names("-999")}, `a={"count":null}`},

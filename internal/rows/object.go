@@ -157,7 +157,7 @@ func keyOf(m objectMember) (string, error) {
 	if !isScalar {
 		return "", fmt.Errorf("the key %q is %.40s; it must be a string or a number", m.name, m.value)
 	}
-	if m.value.Kind() == '0' && withoutFraction(key) != "" { // pandas writes 7.0 if a column has a gap
+	if unwrap(m.value).Kind() == '0' && withoutFraction(key) != "" { // pandas writes 7.0 if a column has a gap
 		key = withoutFraction(key)
 	}
 	return key, nil
