@@ -142,123 +142,163 @@ func (c *cluster) awaitNewBackup() {
 	c.awaitBackups("a backup is made", func(b *admin.BackupStatus) bool { return b.Last.After(now) && b.Error == "" })
 }
 
+// backedUpShop is a cluster of the example tickets, whose backups go to a bucket.
+type backedUpShop struct {
+	*cluster
+	store    *seaweed
+	program  string
+	settings process.Settings
+	old      string // the ID of the first cluster
+}
+
 // A shop backs itself up while its leader and its store fail. Then it loses all disks, and returns by the runbook.
 func TestBackupsInS3(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	s := startSeaweed(t)
-	tickets, dir := build(t, "..", "./examples/tickets"), t.TempDir()
-	parameters := "?endpoint=" + s.proxy.URL
-	settings := process.Settings{Store: chainmail.StorePebble,
-		Extra: fmt.Sprintf("backup {\n to = %q\n every = \"2s\"\n full = \"8s\"\n keep = \"10s\"\n}\n", "s3://backups/shop"+parameters)}
-	c := startClusterWith(t, tickets, 3, settings, nil)
-	old := c.placement().ClusterID
-	runScript := func(script string) string {
-		t.Helper()
-		script = strings.NewReplacer(`/mnt/backups"`, "s3://backups/shop"+parameters+`"`,
-			"/mnt/backups/$old", "s3://backups/shop/$old"+parameters).Replace(script)
-		out, err := shell(t, dir, "cluster() { "+tickets+` "$@"; }`+"\ntrap - EXIT\n"+script, "old="+old,
-			"CLUSTER_HTTP_ADDR="+strings.Join(c.endpoints(), ","), "CLUSTER_MEMBERS="+strings.Join(c.set.Join, ","))
-		if err != nil {
-			t.Fatalf("%s: %v\n%s", script, err, out)
-		}
-		return out
-	}
+	b := &backedUpShop{store: startSeaweed(t), program: build(t, "..", "./examples/tickets")}
+	b.settings = process.Settings{Store: chainmail.StorePebble,
+		Extra: fmt.Sprintf("backup {\n to = %q\n every = \"2s\"\n full = \"8s\"\n keep = \"10s\"\n}\n", b.url(""))}
+	b.cluster = startClusterWith(t, b.program, 3, b.settings, nil)
+	b.old = b.placement().ClusterID
 
-	t.Log("more than a page of other files come before the backups in a listing")
-	others := []string{"shop/README", "shop/" + strings.Repeat("0", 32) + "/0000000001-20000101T000000Z-full.snap"}
-	for i := range 1100 {
-		others = append(others, fmt.Sprintf("shop/%s/0-%04d.txt", old, i))
-	}
-	for _, key := range others {
-		c.must(s.put(t.Context(), key))
-	}
-	foreignUpload, err := s.core.NewMultipartUpload(t.Context(), bucket, "shop/"+old+"/video", minio.PutObjectOptions{})
-	c.must(err)
-	runScript("cluster load --rate 10 --duration 5s")
-	runScript("for i in {1..20}; do head -c 1000000 /dev/urandom | cluster kv put large$i -; done") // for several parts
-	c.awaitNewBackup()
-	early := s.keys()
-
-	t.Log("the leader is killed during a backup")
-	s.holdsUpload.Store(true)
-	select {
-	case <-s.held:
-	case <-waitContext(t).Done():
-		t.Fatal("no backup begins")
-	}
-	leader, _ := c.leader()
-	killed := slices.DeleteFunc(s.uploads(), func(id string) bool { return id == foreignUpload })
-	running := c.placement().Delivery.Snapshots
-	c.must(leader.Kill())
-	c.awaitNewBackup()
-	runScript(`cluster snapshot verify "/mnt/backups/$old"`)
-	c.awaitPlacement("the snapshot has ended", func(p *membership.Placement) bool {
-		return !slices.Contains(p.Delivery.Snapshots, running[0])
-	})
-	if left := s.uploads(); len(killed) != 1 || slices.Contains(left, killed[0]) || !slices.Contains(left, foreignUpload) {
-		t.Errorf("got the uploads %v, want %s and not %v", left, foreignUpload, killed)
-	}
-	c.must(leader.Start())
-	c.awaitReady(c.members...)
+	others, foreignUpload := b.addOtherFiles()
+	b.runScript("cluster load --rate 10 --duration 5s")
+	b.runScript("for i in {1..20}; do head -c 1000000 /dev/urandom | cluster kv put large$i -; done") // for several parts
+	b.awaitNewBackup()
+	early := slices.DeleteFunc(b.store.keys(), func(key string) bool { return slices.Contains(others, key) })
+	b.killLeaderDuringBackup(foreignUpload)
 
 	t.Log("the store fails and returns, while the shop sells")
-	s.kill()
-	runScript("cluster load --rate 10 --duration 5s")
-	c.awaitBackups("the error is shown", func(b *admin.BackupStatus) bool { return b.Error != "" && !b.Last.IsZero() })
-	s.start()
-	books := regexp.MustCompile(`ok: [1-9]\d* cents sold.*`)
-	want := books.FindString(runScript("cluster audit"))
-	c.until("the early backups expire", func(context.Context) (bool, string) {
-		c.awaitNewBackup()
-		isEarly := func(key string) bool { return slices.Contains(early, key) && !slices.Contains(others, key) }
-		return !slices.ContainsFunc(s.keys(), isEarly), ""
+	b.store.kill()
+	b.runScript("cluster load --rate 10 --duration 5s")
+	b.awaitBackups("the error is shown", func(s *admin.BackupStatus) bool { return s.Error != "" && !s.Last.IsZero() })
+	b.store.start()
+	want := b.books()
+	b.until("the early backups expire", func(context.Context) (bool, string) {
+		b.awaitNewBackup()
+		return !slices.ContainsFunc(b.store.keys(), func(key string) bool { return slices.Contains(early, key) }), ""
 	})
 
-	t.Log("all disks are lost")
-	for _, m := range c.members {
-		c.must(m.Kill())
-		c.wipe(m)
-		if log, _ := os.ReadFile(m.Log()); bytes.Contains(log, []byte(secretKey)) {
-			t.Errorf("%s has the secret key", m.Log())
-		}
+	b.loseDisksAndFound()
+	if got := b.books(); got != want {
+		t.Errorf("the founded cluster has %q, want %q", got, want)
 	}
-	wantBooks := func(what string) {
-		t.Helper()
-		if got := books.FindString(runScript("cluster audit")); got != want || got == "" {
-			t.Errorf("the %s cluster has %q, want %q", what, got, want)
+	for _, m := range b.members {
+		b.must(m.Kill())
+	}
+	kept := slices.Concat(b.store.keys(), others)
+	b.restoreIntoEmptyCluster()
+	if got := b.books(); got != want {
+		t.Errorf("the restored cluster has %q, want %q", got, want)
+	}
+	b.checkRetentionKeeps(kept)
+}
+
+// url returns the destination of the backups, followed by a path.
+func (b *backedUpShop) url(path string) string {
+	return "s3://backups/shop" + path + "?endpoint=" + b.store.proxy.URL
+}
+
+// runScript runs commands of the runbook, with the bucket in place of its directory.
+func (b *backedUpShop) runScript(script string) string {
+	b.t.Helper()
+	script = strings.NewReplacer(`/mnt/backups"`, b.url("")+`"`, "/mnt/backups/$old", b.url("/$old")).Replace(script)
+	out, err := shell(b.t, b.t.TempDir(), "cluster() { "+b.program+` "$@"; }`+"\ntrap - EXIT\n"+script, "old="+b.old,
+		"CLUSTER_HTTP_ADDR="+strings.Join(b.endpoints(), ","), "CLUSTER_MEMBERS="+strings.Join(b.set.Join, ","))
+	if err != nil {
+		b.t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return out
+}
+
+// books returns the result of the shop's audit.
+func (b *backedUpShop) books() string {
+	b.t.Helper()
+	out := b.runScript("cluster audit")
+	result := regexp.MustCompile(`ok: [1-9]\d* cents sold.*`).FindString(out)
+	if result == "" {
+		b.t.Fatalf("got %s, want an audit with sales", out)
+	}
+	return result
+}
+
+// addOtherFiles puts more than a page of files before the backups in a listing, and begins an upload.
+func (b *backedUpShop) addOtherFiles() (keys []string, upload string) {
+	keys = []string{"shop/README", "shop/" + strings.Repeat("0", 32) + "/0000000001-20000101T000000Z-full.snap"}
+	for i := range 1100 {
+		keys = append(keys, fmt.Sprintf("shop/%s/0-%04d.txt", b.old, i))
+	}
+	for _, key := range keys {
+		b.must(b.store.put(b.t.Context(), key))
+	}
+	upload, err := b.store.core.NewMultipartUpload(b.t.Context(), bucket, "shop/"+b.old+"/video", minio.PutObjectOptions{})
+	b.must(err)
+	return keys, upload
+}
+
+func (b *backedUpShop) killLeaderDuringBackup(foreignUpload string) {
+	b.t.Log("the leader is killed during a backup")
+	b.store.holdsUpload.Store(true)
+	select {
+	case <-b.store.held:
+	case <-waitContext(b.t).Done():
+		b.t.Fatal("no backup begins")
+	}
+	leader, _ := b.leader()
+	killed := slices.DeleteFunc(b.store.uploads(), func(id string) bool { return id == foreignUpload })
+	running := b.placement().Delivery.Snapshots
+	b.must(leader.Kill())
+	b.awaitNewBackup()
+	b.runScript(`cluster snapshot verify "/mnt/backups/$old"`)
+	b.awaitPlacement("the snapshot has ended", func(p *membership.Placement) bool {
+		return !slices.Contains(p.Delivery.Snapshots, running[0])
+	})
+	if left := b.store.uploads(); len(killed) != 1 || slices.Contains(left, killed[0]) || !slices.Contains(left, foreignUpload) {
+		b.t.Errorf("got the uploads %v, want %s and not %v", left, foreignUpload, killed)
+	}
+	b.must(leader.Start())
+	b.awaitReady(b.members...)
+}
+
+func (b *backedUpShop) loseDisksAndFound() {
+	b.t.Log("all disks are lost")
+	for _, m := range b.members {
+		b.must(m.Kill())
+		b.wipe(m)
+		if log, _ := os.ReadFile(m.Log()); bytes.Contains(log, []byte(secretKey)) {
+			b.t.Errorf("%s has the secret key", m.Log())
 		}
 	}
 	var voters []string
-	for i, m := range c.members {
-		c.must(m.Configure(settings))
-		c.must(m.Start())
+	for i, m := range b.members {
+		b.must(m.Configure(b.settings))
+		b.must(m.Start())
 		voters = append(voters, fmt.Sprintf("m%d=host%[1]d:8621", i+1), m.ID+"="+m.Cluster)
 	}
-	t.Log(runScript(strings.NewReplacer(voters...).Replace(code(t, backupPage, lostCluster, "sh"))))
-	wantBooks("founded")
-	for _, m := range c.members {
-		c.must(m.Kill())
-	}
+	b.t.Log(b.runScript(strings.NewReplacer(voters...).Replace(code(b.t, backupPage, lostCluster, "sh"))))
+}
 
-	t.Log("the same backup is restored into an empty cluster")
-	kept := slices.Concat(s.keys(), others)
-	c = startClusterWith(t, tickets, 3, settings, nil)
-	c.awaitNewBackup()
-	t.Log(runScript(code(t, backupPage, restoredCluster, "sh")))
-	file := regexp.MustCompile(`using (\S+),`).FindStringSubmatch(runScript(`cluster snapshot verify "/mnt/backups/$old" 2>&1`))[1]
-	runScript("cluster snapshot verify '" + file + "'")
-	wantBooks("restored")
-	first := "shop/" + c.placement().ClusterID + "/"
-	all := s.keys()
+func (b *backedUpShop) restoreIntoEmptyCluster() {
+	b.t.Log("the same backup is restored into an empty cluster")
+	b.cluster = startClusterWith(b.t, b.program, 3, b.settings, nil)
+	b.awaitNewBackup()
+	b.t.Log(b.runScript(code(b.t, backupPage, restoredCluster, "sh")))
+	file := regexp.MustCompile(`using (\S+),`).FindStringSubmatch(b.runScript(`cluster snapshot verify "/mnt/backups/$old" 2>&1`))[1]
+	b.runScript("cluster snapshot verify '" + file + "'")
+}
+
+// checkRetentionKeeps waits until the cluster deletes one of its own backups.
+func (b *backedUpShop) checkRetentionKeeps(kept []string) {
+	first := "shop/" + b.placement().ClusterID + "/"
+	all := b.store.keys()
 	first = all[slices.IndexFunc(all, func(key string) bool { return strings.HasPrefix(key, first) })]
-	c.until("the new cluster deletes backups", func(context.Context) (bool, string) {
-		c.awaitNewBackup()
-		all = s.keys()
+	b.until("the new cluster deletes backups", func(context.Context) (bool, string) {
+		b.awaitNewBackup()
+		all = b.store.keys()
 		return !slices.Contains(all, first), filepath.Base(first) + " is still there"
 	})
 	for _, key := range kept {
 		if !slices.Contains(all, key) {
-			t.Errorf("%s was deleted", key)
+			b.t.Errorf("%s was deleted", key)
 		}
 	}
 }
