@@ -104,7 +104,7 @@ func withOptionNames(text string) string {
 	})
 }
 
-var flagOrQuote = regexp.MustCompile(`"actors import" reads with --csv|--\w+|"(\\.|[^"\\])*"`)
+var flagOrQuote = regexp.MustCompile(`"actors import" reads with --csv|--\w+|"(\\.|[^"\\\n])*"`)
 
 var importFlags = strings.NewReplacer("--key", "ImportOptions.KeyColumn", "--encoding", "ImportOptions.Encoding",
 	"--header", "ImportOptions.Header", "--columns", "ImportOptions.Columns", "--null", "ImportOptions.Null",

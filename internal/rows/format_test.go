@@ -97,6 +97,7 @@ func TestFormatOfValues(t *testing.T) {
 		{`{"x":1}`, Format{Key: "1"}, `f:1: no field "1"`},
 		{`[{"id":1}]`, id, "jq -c"},
 		{`{"id":"a"}`, Format{}, "with --key"},
+		{`{"key":"a","value":"-"}`, Format{Null: names("-")}, "with --key"},
 	})
 }
 

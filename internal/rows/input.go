@@ -33,7 +33,7 @@ func (in Input) States(state []schema.Column) (*transfer.Spool, error) {
 
 // Values is like States, for a file of `kv import`. Without a Key, that is an export.
 func (in Input) Values() (*transfer.Spool, error) {
-	if in.Key == "" && in.needsCSV() {
+	if in.Key == "" && (in.needsCSV() || len(in.Null) > 0) {
 		return nil, fmt.Errorf("%w: name the column of the keys with --key", ErrFormat)
 	}
 	return in.read(Input.valueTable, func(in Input) (*transfer.Spool, error) {
