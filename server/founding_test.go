@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"chainmail"
 	"chainmail/coordinator"
@@ -25,6 +26,24 @@ func (a *agents) saveOld() string {
 		a.start(id, nil)
 	}
 	return file
+}
+
+func TestBootstrapFromBackupAsOfATime(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		dir := t.TempDir()
+		old := backingUp(t, 1, dir)
+		old.do("cluster kv put greeting good")
+		old.awaitBackup()
+		asOf := time.Now().Format(time.RFC3339Nano)
+		old.do("cluster kv put greeting oops")
+		old.awaitBackup()
+		old.Stop(0)
+		for _, id := range []string{"n1", "n2", "n3"} {
+			a.start(id, nil)
+		}
+		a.expect("n1", bootstrapThree+" --from "+dir+" --as-of "+asOf, exitOK, "has begun with 1 key", "-since-")
+		a.expect("n2", "kv get greeting", exitOK, "good")
+	})
 }
 
 // The same members go through all mistakes, and must still begin with the snapshot afterwards.

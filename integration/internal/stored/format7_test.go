@@ -54,6 +54,9 @@ func TestFormat7OpenCallsAndChildrenRestore(t *testing.T) {
 	c.want("till/busy after a plan", rpc.ErrNotFound)(total("busy")())
 	c.want("restore of a missing key fails", true)(restore("till", "missing") != nil, nil)
 
+	_, err := c.Admin().Restore(c.ctx, file, admin.RestoreOptions{Prefix: "busy"})
+	c.want("restore of a prefix is refused", true)(err != nil && strings.Contains(err.Error(), "no prefix selects"), nil)
+
 	must(t, restore("till", "busy"))
 	c.want("till/busy while its calls are held", 1)(total("busy")())
 	c.want("till that was not named", rpc.ErrNotFound)(total(shop.RefusingTill)())
@@ -70,7 +73,7 @@ func TestFormat7OpenCallsAndChildrenRestore(t *testing.T) {
 	c.want("call that was refused", 1)(shop.Write.Ask(c.ctx, c, "closed", shop.LineThatWaits, key("refused")))
 	c.await("reply that was in a cursor", 7, total("copy"))
 	c.want("till/original", 7)(total("original")())
-	_, err := c.KV().Put(c.ctx, "voucher", []byte("first"), kv.WithTTL(shop.Delay), key("voucher"))
+	_, err = c.KV().Put(c.ctx, "voucher", []byte("first"), kv.WithTTL(shop.Delay), key("voucher"))
 	must(t, err)
 	c.want("kv/voucher after a repeat with a TTL", "second")(c.value("voucher"))
 	c.want("lookalike", []string{"no run", "no run", "no run"})(shop.Imitation.Ask(c.ctx, c, "mimic", none))
