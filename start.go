@@ -172,7 +172,7 @@ func (n *parts) run() {
 	n.wg.Go(func() { n.host.BuildIndexes(n.ctx, n.engine, n.store) })
 	n.wg.Go(func() { status.MarkBuiltIndexes(n.ctx, n.reporter) })
 	n.wg.Go(func() { n.backups.Run(n.ctx) })
-	n.wg.Go(func() { founding.Run(n.ctx, n.self) })
+	n.wg.Go(func() { founding.Run(n.ctx, n.self, n.cfg.BootstrapFrom) })
 	n.wg.Go(func() { n.caller.Memory.Run(n.ctx, n.engine.SaveMemory, n.reporter.Happened) })
 	go func() {
 		select {

@@ -106,12 +106,21 @@ func (c *cli) waitFounded(cmd *cobra.Command, q api.BootstrapRequest) error {
 		if len(plan.AbandonedTypes) > 0 {
 			c.say("no member has the types %s, but a later program with them finds their keys", oneLine(plural.List(plan.AbandonedTypes, ", ")))
 		}
-		if len(plan.MissingMembers) > 0 && !q.IfNeeded {
-			return fail(exitFailed, "add the members, and for each pinned type run: cluster snapshot restore FILE TYPE",
-				"the cluster is ready, but lacks the keys that are pinned to %s", oneLine(plural.List(plan.MissingMembers, ", ")))
-		}
-		return nil
+		return c.reportMissingPins(plan, q)
 	})
+}
+
+func (c *cli) reportMissingPins(plan *membership.FoundingPlan, q api.BootstrapRequest) error {
+	const remedy = "add the members, and for each pinned type run: cluster snapshot restore FILE TYPE"
+	if len(plan.MissingMembers) == 0 {
+		return nil
+	}
+	members := oneLine(plural.List(plan.MissingMembers, ", "))
+	if q.IfNeeded { // a script repeats the command, also long after they were restored
+		c.say("the keys that are pinned to %s were left out; unless you have done so, %s", members, remedy)
+		return nil
+	}
+	return fail(exitFailed, remedy, "the cluster is ready, but lacks the keys that are pinned to %s", members)
 }
 
 func isFoundedFrom(f *membership.Founding, q api.BootstrapRequest) bool {

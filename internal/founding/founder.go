@@ -29,16 +29,18 @@ var retryBackoff = syncx.Backoff{First: 2 * time.Second, Max: 5 * time.Minute}
 // founder is one process in a cluster that is founded from a snapshot.
 type founder struct {
 	*member.Self
-	isLoaded bool
+	isConfigured bool // the member's configuration names a snapshot, so no command may be there to report on it
+	isLoaded     bool
 }
 
 // Run verifies the snapshot while the member leads, and loads its copies if it is a founder. It returns when the
-// cluster has a ring or needs no snapshot, or when ctx ends. It stops the member if the store fails.
-func Run(ctx context.Context, self *member.Self) {
+// cluster has a ring or needs no snapshot, or when ctx ends. It stops the member if the store fails. configured
+// is the snapshot in the member's configuration, or "".
+func Run(ctx context.Context, self *member.Self, configured string) {
 	if self.Coordinator.Await(ctx, func(p *membership.Placement) bool { return p.ClusterID != "" }) != nil {
 		return
 	}
-	f := &founder{Self: self}
+	f := &founder{Self: self, isConfigured: configured != ""}
 	for failures := 0; f.Coordinator.Placement().IsFounding() && syncx.Sleep(ctx, pollInterval); {
 		p := f.Coordinator.Placement()
 		err := f.act(ctx, p)
@@ -86,6 +88,12 @@ func (f *founder) plan(ctx context.Context, p *membership.Placement, entries *at
 	if err != nil {
 		return fmt.Errorf("%s: %w", in.Path, err)
 	}
+	// Unless an operator is told, these keys would seem empty once their members have joined.
+	if missing := cmd.Plan.MissingMembers; len(missing) > 0 && f.isConfigured {
+		return fmt.Errorf("%s contains keys that are pinned to %.200s, which are not voters; to begin without these keys, "+
+			"restart the members without the snapshot in their configuration, and later restore the pinned types",
+			in.Path, strings.Join(missing, ", "))
+	}
 	return f.Coordinator.Found(ctx, cmd)
 }
 
@@ -105,6 +113,9 @@ func (f *founder) load(ctx context.Context, p *membership.Placement, entries *at
 	}
 	f.NoteLoad()
 	f.isLoaded = true
+	for _, typ := range p.Founding.Plan.AbandonedTypes {
+		f.Logger.Warn("no member has a type of the snapshot; a later program with it finds its keys", "type", typ)
+	}
 	f.Logger.Info("the snapshot is loaded", "member", f.ID, "elapsed", time.Since(began).Round(time.Millisecond).String())
 	return nil
 }

@@ -347,6 +347,7 @@ func TestDeletedKeyDoesNotReturnWithNewStore(t *testing.T) {
 func TestFounderThatLosesItsDiskAfterItsLoadLoadsAgain(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		path, _ := saveTown(t, admin.SaveOptions{})
+		path = must(rewrite(t, path, func(*snapshot.Head) {}, func(k snapshot.Key) bool { return k.Type != badges.Name() }))
 		ctx, net := t.Context(), chainmailtest.NewNetwork(t)
 		start := func(id string) *chainmail.Node {
 			return must(net.Start(id, func(c *chainmail.Config) {
@@ -405,6 +406,10 @@ func TestRefusalLoadsNothing(t *testing.T) {
 	for want, save := range map[string]func(t *testing.T) string{
 		"only some types": func(t *testing.T) string {
 			path, _ := saveTown(t, admin.SaveOptions{Types: []string{"resident"}})
+			return path
+		},
+		"pinned to m1, which are not voters": func(t *testing.T) string {
+			path, _ := saveTown(t, admin.SaveOptions{})
 			return path
 		},
 		"schema version 1": func(t *testing.T) string {

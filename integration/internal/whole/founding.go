@@ -40,7 +40,8 @@ func (w *world) foundNewCluster(old, restored *chainmail.Node, p program) {
 	f := &newFounders{world: w, file: filepath.Join(w.net.Dir("snapshots"), "old.snap"), isDurable: r.IntN(4) == 0}
 	f.types = append(w.featureTypes(p), tills, w.types.typ)
 	isOpen, _ := actor.CBOR.Marshal(true)
-	keys := append(slices.Clip(w.oldSnapshot), raw.SavedKey{Type: tills.Name(), Key: pinnedTill, Pages: map[string][]byte{"IsOpen": isOpen}})
+	isPinned := func(k raw.SavedKey) bool { return k.Type == tills.Name() } // perhaps to a member that is no founder
+	keys := append(slices.DeleteFunc(slices.Clone(w.oldSnapshot), isPinned), raw.SavedKey{Type: tills.Name(), Key: pinnedTill, Pages: map[string][]byte{"IsOpen": isOpen}})
 	if err := restoretest.WriteFile(old, keys, f.file); err != nil {
 		w.found.add("founding", "the snapshot cannot be written: %v", err)
 		return
