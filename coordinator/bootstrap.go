@@ -94,7 +94,7 @@ func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]s
 			`For another cluster, name other voters, and remove the address from "retry_join"`, ErrFormed, id, addr)
 	}
 	// This member may have joined during the checks. A silent voter no longer matters then.
-	if err := cmp.Or(c.checkNotFormed(), found.err); err != nil {
+	if err := cmp.Or(c.checkNotFormed(), found.err, c.checkSources(voters, found.statuses, from)); err != nil {
 		return err
 	}
 	if err := c.bootstrap(ctx, found.advertised, from); err != nil {
@@ -536,6 +536,9 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 	if ids[0] != c.cfg.Self.ID { // one founder writes the first entry, and Raft replicates it
 		return nil
 	}
+	if err := c.checkSources(founders, members, c.cfg.Init.From); err != nil {
+		return err
+	}
 	if err := c.bootstrap(c.ctx, founders, c.cfg.Init.From); isAlreadyFormed(err) {
 		return nil
 	} else if err != nil {
@@ -575,7 +578,7 @@ func (c *Coordinator) noteNotJoined(err error) {
 	}
 	level := hclog.Info
 	needsOperator := errors.Is(err, ErrAddress) || errors.Is(err, ErrWrongCluster) ||
-		errors.Is(err, ErrTaken) || errors.Is(err, ErrNotFound)
+		errors.Is(err, ErrTaken) || errors.Is(err, ErrNotFound) || errors.Is(err, ErrWrongVoter)
 	if needsOperator {
 		level = hclog.Error
 	}

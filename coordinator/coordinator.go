@@ -312,6 +312,8 @@ type Status struct {
 	// Sees lists the reachable members with the same BootstrapExpect, including this one. It is
 	// set only while this member has no Raft state.
 	Sees []string `json:"sees,omitempty"`
+	// SourceSum identifies the snapshot in the member's configuration, if it has one and no Raft state.
+	SourceSum uint32 `json:"bootstrap_from_sum,omitempty"`
 	// Empty is true while this member has no Raft state and refuses Raft's messages, because it
 	// has neither been admitted by a leader nor taken part in bootstrapping.
 	Empty bool `json:"empty,omitempty"`
@@ -336,6 +338,9 @@ func (c *local) Status() Status {
 	// Founders compare this list before they form a cluster. With Raft state, it is out of date.
 	if sees := c.sees.Load(); sees != nil && !s.HasState {
 		s.Sees = *sees
+	}
+	if !s.HasState {
+		s.SourceSum = sumOf(c.cfg.Init.From)
 	}
 	if last := c.raft.LastContact(); !last.IsZero() && s.State != "leader" {
 		s.LastContact = time.Since(last)

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -39,6 +40,27 @@ func (c *Coordinator) BootstrapFrom(ctx context.Context, voters map[string]strin
 		return nil
 	}
 	return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, err)
+}
+
+// sumOf returns a checksum of a source, which is 0 only for the zero one.
+func sumOf(from membership.Source) uint32 {
+	if from == (membership.Source{}) {
+		return 0
+	}
+	return crc32.ChecksumIEEE(fmt.Append(nil, from.AsOf, from.Location)) | 1
+}
+
+// checkSources returns ErrWrongVoter if another voter is configured with a snapshot other than from. One outdated
+// configuration must not form an empty cluster, which would serve the keys of that snapshot as missing. statuses
+// has the voters by their addresses.
+func (c *local) checkSources(voters map[string]string, statuses map[string]Status, from membership.Source) error {
+	for _, id := range sortedKeys(voters) {
+		if sum := statuses[voters[id]].SourceSum; id != c.cfg.Self.ID && sum != 0 && sum != sumOf(from) {
+			return wrongVoter(id, voters[id], `it is configured to begin with a snapshot that member %s does not name; `+
+				`give all voters the same "bootstrap_from" and "bootstrap_as_of"`, c.cfg.Self.ID)
+		}
+	}
+	return nil
 }
 
 // Found commits a step of a bootstrap from a snapshot, and waits until this member knows of it.

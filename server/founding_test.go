@@ -97,8 +97,25 @@ func TestConfiguredSnapshotNeverReplacesAnotherSilently(t *testing.T) {
 		file := a.saveOld()
 		a.start("set", func(c *chainmail.Config) { c.BootstrapFrom = file })
 		a.expect("set", "bootstrap --voter set=set:1 --from "+file+".other", exitFailed, "bootstrap_from")
-		a.expect("set", "bootstrap --voter set=set:1", exitOK)
+		both := "bootstrap --voter set=set:1 --voter n1=n1:1"
+		a.expect("n1", both, exitFailed, `the same "bootstrap_from"`)
+		a.expect("n1", both+" --from "+file+".other", exitFailed, `the same "bootstrap_from"`)
+		a.expect("set", both, exitOK)
 		a.expect("set", "kv get greeting", exitOK, "hello")
+	})
+}
+
+func TestMemberWithoutTheConfiguredSnapshotFormsNoEmptyCluster(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		file := a.saveOld()
+		for id, from := range map[string]string{"a": "", "b": file, "c": file} {
+			a.start(id, func(c *chainmail.Config) {
+				c.BootstrapExpect = 3
+				c.RetryJoin = []string{"a:1", "b:1", "c:1"}
+				c.BootstrapFrom = from
+			})
+		}
+		a.expect("a", "status --wait-ready --timeout 30s", exitGaveUp, `the same "bootstrap_from"`)
 	})
 }
 
@@ -115,7 +132,7 @@ func TestFounderWaitsForItsFile(t *testing.T) {
 			}
 			moved <- err
 		}()
-		a.expect("n1", bootstrapThree+" --from "+file, exitFailed, "each founder must find", "keeps trying")
+		a.expect("n1", bootstrapThree+" --from "+file, exitFailed, "each voter must find", "keeps trying")
 		if err := <-moved; err != nil {
 			t.Fatal(err)
 		}

@@ -133,14 +133,14 @@ func (p *Placement) FoundingProgress() string {
 	case p.FoundingProblem() != "":
 		return p.FoundingProblem()
 	case len(absent) > 0:
-		return "the snapshot is loaded when all founders run; start " + plural.List(absent, ", ")
+		return "the snapshot is loaded when all voters run; start " + plural.List(absent, ", ")
 	case f.Plan == nil && len(f.Loads) == 0:
 		return "the leader verifies " + f.From.Location
 	case f.Plan == nil:
 		return fmt.Sprintf("the leader verifies %s: %d keys so far", f.From.Location, f.Loads[0].Entries)
 	}
 	if p.IsLoaded() {
-		return "the founders have loaded " + f.Plan.File + "; the first ring waits until all of them answer"
+		return "the voters have loaded " + f.Plan.File + "; the first ring waits until all of them answer"
 	}
 	var loads []string
 	for _, id := range p.Founders {
@@ -150,7 +150,7 @@ func (p *Placement) FoundingProgress() string {
 		}
 		loads = append(loads, fmt.Sprintf("%s %d%%", id, percent))
 	}
-	return fmt.Sprintf("the founders load %s: %s", f.Plan.File, strings.Join(loads, ", "))
+	return fmt.Sprintf("the voters load %s: %s", f.Plan.File, strings.Join(loads, ", "))
 }
 
 func (p *draft) found(c FoundingCommand, at int64) Result {
@@ -179,7 +179,7 @@ func (p *draft) requestSource(from Source) Result {
 	case len(from.Location) > MaxSourceBytes:
 		return invalid("the location of the snapshot is %d bytes; at most %d are allowed", len(from.Location), MaxSourceBytes)
 	case f.Plan != nil && from != f.From && from != (Source{Location: f.Plan.File}):
-		return invalid("the founders load %s already; name that file to wait for them, "+
+		return invalid("the voters load %s already; name that file to wait for them, "+
 			"or stop them all and begin again with empty data directories", f.Plan.File)
 	case f.Plan != nil:
 		f.Loads = slices.DeleteFunc(slices.Clone(f.Loads), func(l Load) bool { return l.Problem != "" })
@@ -210,7 +210,7 @@ func (p *draft) recordLoad(l Load) Result {
 
 func (p *draft) planFounding(c FoundingCommand, at int64) Result {
 	if _, isKnown := p.FirstRing(); !isKnown {
-		return reject(CodeNotReady, "not all founders have registered")
+		return reject(CodeNotReady, "not all voters have registered")
 	}
 	// The cluster is then like one in which a whole restore has just ended.
 	if r := p.controlDelivery(DeliveryCommand{BeginRestore: &c.Restore}, at); r.Code != CodeOK {

@@ -62,7 +62,7 @@ func open(ctx context.Context, from membership.Source) (*backup.Snapshot, error)
 	in, err := backup.Open(ctx, from.Location, o)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		err = fmt.Errorf("%w; each founder must find the snapshot at that path", err)
+		err = fmt.Errorf("%w; each voter must find the snapshot at that path", err)
 	case errors.Is(err, backup.ErrAmbiguous):
 		err = fmt.Errorf("%w; name one of these in place of the destination", err)
 	}
