@@ -57,7 +57,7 @@ func badInput(err error) error {
 	if errors.Is(err, disk.ErrScratch) {
 		return fail(exitFailed, "set TMPDIR to a directory with room for the input", "%w; nothing was stored", err)
 	}
-	return fail(exitUsage, "correct the file", "%w; nothing was stored", err)
+	return fail(exitUsage, "correct the file or the flags", "%w; nothing was stored", err)
 }
 
 // writeOutput calls write for a file that a command writes; see disk.Replace.

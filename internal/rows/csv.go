@@ -153,6 +153,9 @@ func (c *CSV) Next() (line int, cells []string, err error) {
 		case countFilled(all) == 0:
 		case c.isHeader(all):
 			c.repeats.add(c.line)
+		case c.width == 0 && c.resemblesStatedHeader(all):
+			return 0, nil, textio.Errorf(c.lines.Name, c.line, "%s seems to be a header; --header is for a file without "+
+				"one, so leave that out, or delete the line", listCells(all))
 		default:
 			cells, err := c.pickCells(all)
 			if err == nil {
@@ -224,6 +227,16 @@ func (c *CSV) checkText(column int, cell string) error {
 // words may well contain its own heading.
 func (c *CSV) isHeader(all []string) bool {
 	return len(c.Columns)+len(c.skipped) > 1 && slices.EqualFunc(all, c.header, isSameName)
+}
+
+// resemblesStatedHeader reports whether a cell is the name that Format.Header gives to its column.
+func (c *CSV) resemblesStatedHeader(all []string) bool {
+	for i, name := range c.format.Header[:min(len(c.format.Header), len(all))] {
+		if name != "" && isSameName(name, all[i]) {
+			return true
+		}
+	}
+	return false
 }
 
 // pickCells returns those cells of a record that have a column. The others must be empty.

@@ -36,7 +36,7 @@ func (f Format) Check() error {
 	case f.Encoding != "" && !textio.IsEncoding(f.Encoding):
 		return fmt.Errorf("%w: --encoding is %q; write a name such as windows-1252, latin2 or shift_jis", ErrFormat, f.Encoding)
 	case len(f.Header) > 0 && f.keyIn(f.Header) < 0:
-		return fmt.Errorf("%w: --header lacks the key column; name that with --key", ErrFormat)
+		return fmt.Errorf("%w: name the column of the keys with --key; it must be one of --header", ErrFormat)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -74,6 +75,10 @@ func unwrap(value jsontext.Value) jsontext.Value {
 		return value
 	}
 	text, _ := scalarText(o[0].value)
+	isCanonicalDate := o[0].name == "$date" && o[0].value.Kind() == '{' // it wraps the Unix time in milliseconds
+	if ms, err := strconv.ParseInt(text, 10, 64); err == nil && isCanonicalDate {
+		return jsontext.Value(quote(time.UnixMilli(ms).UTC().Format(time.RFC3339Nano)))
+	}
 	if number := jsontext.Value(text); strings.HasPrefix(o[0].name, "$number") && number.IsValid() && number.Kind() == '0' {
 		return number
 	}

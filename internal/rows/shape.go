@@ -41,7 +41,9 @@ func findHeaderByShape(start []byte, name string, f Format) (header, error) {
 		return isUnused || len(s.cells) < len(f.Header) || len(f.Header) == 0 && f.keyIn(s.cells) < 0
 	})
 	if uniform := slices.DeleteFunc(slices.Clone(fitting), func(s shape) bool { return !s.isUniform }); len(uniform) > 0 {
-		fitting = uniform
+		// With decimal commas, a comma fits too, but only by taking the header for a title.
+		first := slices.MinFunc(uniform, func(a, b shape) int { return a.line - b.line }).line
+		fitting = slices.DeleteFunc(uniform, func(s shape) bool { return s.line > first })
 	}
 	switch {
 	case len(fitting) == 0 && len(f.Header) > 0:
@@ -75,7 +77,8 @@ func shapeOf(start []byte, name, separator string, mayHaveTitle bool) (s shape, 
 			return s, err
 		case names == 0:
 		case s.cells == nil || mayHaveTitle && s.isAlone && !isAlone && len(s.cells) < len(cells):
-			s = shape{header{separator: separator, line: in.line, names: names, isAlone: isAlone}, cells, true}
+			h := header{separator: separator, line: in.line, names: names, isAlone: isAlone}
+			s = shape{header: h, cells: cells, isUniform: true}
 		case len(cells) != len(s.cells):
 			s.isUniform = false
 		}

@@ -182,6 +182,9 @@ func (t *Table) matchColumns(columns []column) error {
 	if found := findColumns(columns, t.in.Columns[t.in.Key]); len(found) == 1 && !isMatched(found[0]) && !t.in.isExport() {
 		t.fields = slices.Insert(t.fields, 1, newField(found[0], t.in.Key, decimal))
 	}
+	if len(unknown) > 0 && len(t.fields) <= 1 && len(t.in.format.Header) == 0 { // no name but perhaps the key's is known
+		return fmt.Errorf("%w; if the file has no header, name its columns with --header", unknownColumns(unknown, columns))
+	}
 	if len(unknown) > 0 {
 		return unknownColumns(unknown, columns)
 	}
