@@ -20,6 +20,7 @@ var Releases = []Release{
 	{Version: "0.2.0", Commit: "da02b353fc9258c2e8e66546374590bebdec9255"},
 	{Version: "0.4.0", Commit: "6bffa90eb441e84ce5cde7a4392d038a90f255b9"},
 	{Version: "0.5.0", Commit: "6e02991a38a860645651e7b8ad9199000377309f"},
+	{Version: "0.6.1", Commit: "725d261c239ff9d352b0381fbb901ea8ee421f3d"},
 }
 
 // CheckOutWith extracts the source of the release into dir, but takes the directory pkg from the

@@ -26,6 +26,7 @@ var checksums = map[string]string{
 	"0.2.0":   "062023b45b4a76dfc91e6b8c4bcb4553d86f78477d9d7ed8d2085f2b816803b5",
 	"0.4.0":   "2515d8eaef4e79438dc0ca7bc7b6df5019b0038adc8ea6f0e5689562477a5fa8",
 	"0.5.0":   "5c5a1880a2a99e114f7eae77bcb827fb68863c0311b0f97fae4e9e0726f9f3c2",
+	"0.6.1":   "d5c234926e693d26405d675b08a9b0290ee31a7f4b3f28631d48e27173f86762",
 }
 
 func TestEachReleaseHasItsOriginalSet(t *testing.T) {
