@@ -199,6 +199,7 @@ func (c *cluster) checkRestarted() {
 	c.want("outcome of the change", admin.Done)(change.Outcome, err)
 	c.want("members of the change", []string{"m2"})(change.Add, nil)
 	c.awaitReady()
+	c.checkSteering()
 	c.finishErasure()
 
 	_, stamp, err := c.KV().Get(c.ctx, "greeting")

@@ -38,6 +38,7 @@ func (c *cluster) checkStored(values map[string]string) {
 	c.checkMessages()
 	c.checkEvents()
 	c.checkRuns()
+	c.checkVersion5()
 	if c.facts.HasErasures {
 		c.checkErased("zoe")
 	}

@@ -86,6 +86,7 @@ func (c *cluster) checkFirstDeadlines() {
 	c.want("session/ada", rpc.ErrNotFound)(shop.GetSession.Ask(c.ctx, c, "ada", none))
 	c.want("session/guest", shop.Session{User: "guest"})(shop.GetSession.Ask(c.ctx, c, "guest", none))
 	c.awaitLines("late", "delayed from journal/early for ada")
+	c.awaitPostponedVisit()
 	c.awaitLines("reports", "report from cron/report")
 	c.awaitLines("planner", "daily", "often", "once")
 	tick := c.facts.Began.Add(shop.Delay).Truncate(time.Minute).Format(time.RFC3339)

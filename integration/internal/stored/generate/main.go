@@ -48,7 +48,9 @@ func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	g := &generator{ctx: ctx, world: shop.NewWorld()}
+	defer saveOrigin(ctx)()
 	g.Cluster = chainmailtest.New(program{ctx}, chainmailtest.Options{
+		Backup:  originFile,
 		Members: 2, Durable: true, Types: types, Dependencies: []any{g.world}, Heartbeat: time.Second,
 		Config: func(_ int, cfg *chainmail.Config) {
 			cfg.DataDir = cfg.NodeID
@@ -64,6 +66,7 @@ func main() {
 }
 
 func (g *generator) generate(takesSnapshots bool) {
+	g.steer()
 	if takesSnapshots {
 		for i := range raftSnapshotEntries {
 			g.setTransferRate(1<<30 + i)
@@ -90,6 +93,7 @@ func (g *generator) writeAll(takesSnapshots bool) {
 	g.writeLogs()
 	g.writeErasure()
 	g.writeRuns()
+	g.writeVersion5()
 	if takesSnapshots {
 		check(shop.Command(g.Node(0), "snapshot", "save", "full.snap"))
 	}

@@ -69,6 +69,14 @@ var (
 		}
 		return actor.None{}, err
 	})
+	// PostponeLater replaces a visit after Delay, by a message that has annotations from cluster version 5 on.
+	PostponeLater = actor.Handle(Visits, "postpone-later", func(ctx context.Context, _ *Visit, to Visit) (actor.None, error) {
+		return actor.None{}, actor.Send(ctx, postpone, actor.Current(ctx).Key(), to, actor.Delay(Delay))
+	})
+	postpone = actor.Handle(Visits, "postpone", func(_ context.Context, v *Visit, to Visit) (actor.None, error) {
+		*v = to
+		return actor.None{}, nil
+	})
 	DescribeVisit = actor.Query(Visits, "describe", func(_ context.Context, v *Visit, _ actor.None) (string, error) {
 		return fmt.Sprintf("%s in %s, %T %[3]v", v.At.Format(time.DateTime), v.At.Location(), v.Guests), nil
 	})

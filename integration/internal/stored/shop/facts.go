@@ -23,6 +23,7 @@ type Facts struct {
 	TakenToken   uint64            `json:"taken_token"`
 	HasVisit     bool              `json:"has_visit"`    // from 0.2.0 on
 	HasErasures  bool              `json:"has_erasures"` // from 0.5.0 on
+	HasVersion5  bool              `json:"has_version5"` // from 0.7.0 on
 	// LogCursor is that of offset 6 of room/lobby. It is "" in the sets from before logs.
 	LogCursor string `json:"log_cursor"`
 }

@@ -1,0 +1,43 @@
+package main
+
+// This file writes what cluster version 5 has added, apart from what each cluster stores by itself.
+
+import (
+	"context"
+	"os"
+	"time"
+
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/integration/internal/stored/shop"
+)
+
+// originFile is the snapshot from which the cluster is founded. It is not part of the set.
+const originFile = "origin.snap"
+
+// saveOrigin writes originFile, and returns a function that removes it.
+func saveOrigin(ctx context.Context) (remove func()) {
+	c := chainmailtest.New(program{ctx}, chainmailtest.Options{Members: 1})
+	must(c.Node(0).KV().Put(ctx, "founded", []byte("heirloom")))
+	must(c.Node(0).Admin().Save(ctx, originFile, admin.SaveOptions{}))
+	c.Kill(0)
+	return func() { check(os.Remove(originFile)) }
+}
+
+// writeVersion5 leaves a message with annotations, and the mark of an erased run.
+func (g *generator) writeVersion5() {
+	at := time.Date(2027, time.April, 1, 0, 0, 0, 0, must(time.LoadLocation("Europe/Oslo")))
+	must(shop.PostponeLater.Ask(g.ctx, g, "summer", shop.Visit{At: at, Guests: 4}))
+	check(shop.Parcels.Start(g.ctx, g, "secret", "diary"))
+	check(shop.Parcels.Terminate(g.ctx, g, "secret"))
+	g.await("run secret has ended", func() bool { return must(shop.Parcels.Describe(g.ctx, g, "secret")).Status.HasEnded() })
+	check(shop.Command(g.Node(0), "actors", "erase", shop.Parcels.Name(), "secret", "--yes"))
+	g.facts.HasVersion5 = true
+}
+
+// steer adds a cordon and a preferred owner to the Raft log.
+func (g *generator) steer() {
+	co := g.Node(0).Coordinator()
+	check(co.Cordon(g.ctx, "m1"))
+	check(co.SetOwner(g.ctx, "kv", "greeting", "m0"))
+}
