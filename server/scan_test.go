@@ -89,6 +89,26 @@ func TestScanYieldsEachKeyOnceAndResumes(t *testing.T) {
 	}, meters)
 }
 
+// A snapshot of a type also has these keys, which are not its own.
+func TestScanOmitsOutcomeRecordsAndSegments(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s := newPurseScene(t, 1)
+		for _, calls := range []int{200, 3000} { // at first, the records are too few for a run
+			for i := range calls {
+				if _, err := s.Any().KV().Put(t.Context(), "busy", nil, rpc.WithIdempotencyKey(fmt.Sprint(calls, i))); err != nil {
+					t.Fatal(err)
+				}
+			}
+			s.Skip(time.Second)
+			s.expect("actors export kv --order token", exitOK, `{"key":"busy"`, "\n1 key\n")
+		}
+		byKey, byToken := s.export("left"), s.export("left --order token")
+		if got, want := slices.Sorted(strings.Lines(byToken)), slices.Sorted(strings.Lines(byKey)); !slices.Equal(got, want) {
+			t.Errorf("got %.200q, want %.200q", got, want)
+		}
+	})
+}
+
 // Most pages then have no key of the type.
 func TestScanPassesLargeKeysOfOtherTypes(t *testing.T) {
 	withTypes(t, func(t *testing.T, s *scene) {

@@ -47,7 +47,7 @@ func (r *Scanner) readByToken(ctx context.Context, q calls.ListQuery, from raw.S
 			return retryLater("member %s serves too many listings; ask for fewer at a time", r.ID)
 		}
 		page, err := s.run(ctx)
-		out = raw.ListPage{Items: s.itemsOf(page.Keys, q.Prefix), More: page.More}
+		out = raw.ListPage{Items: s.itemsOf(page.Keys, q), More: page.More}
 		next = page.Next
 		return err
 	})
@@ -61,15 +61,19 @@ func (r *Scanner) readByToken(ctx context.Context, q calls.ListQuery, from raw.S
 	return out, next, err
 }
 
-// itemsOf returns the states among the keys of a result of run that begin with prefix.
-func (s *snapshotRead) itemsOf(keys []snapshot.Key, prefix string) []raw.Item {
+// itemsOf returns the states that q selects among the keys of a result of run.
+func (s *snapshotRead) itemsOf(keys []snapshot.Key, q calls.ListQuery) []raw.Item {
 	items, found := make([]raw.Item, 0, len(keys)), s.keys
 	for _, k := range keys {
-		for found[0].position.Key.Name != k.Key { // run omits some
+		// The snapshot of a type also has its outcome records and the segments of its logs.
+		if k.Type != q.Type || !strings.HasPrefix(k.Key, q.Prefix) {
+			continue
+		}
+		for found[0].position.Key != (protocol.Key{Type: k.Type, Name: k.Key}) { // run omits some
 			found = found[1:]
 		}
 		maps.DeleteFunc(k.Pages, func(name string, _ []byte) bool { return !protocol.IsStatePage(name) })
-		if len(k.Pages) > 0 && strings.HasPrefix(k.Key, prefix) {
+		if len(k.Pages) > 0 {
 			items = append(items, raw.Item{Key: k.Key, Stamp: found[0].agreed.stamp, Pages: k.Pages})
 		}
 	}

@@ -16,6 +16,7 @@
 //	supervisor.go    restarts processes, and checks why they have ended
 //	ring.go          checks that the ring is what the operator last asked for
 //	final.go         what must hold after the last fault, and after an idle period
+//	scans.go         compares scans by token with lists
 //
 // The faults. Events happen at fixed times and overlap. Steps follow each other meanwhile:
 //

@@ -51,6 +51,7 @@ func (w *world) run() {
 	w.checkIngested()
 	w.checkIdle()
 	if w.settle() { // the ring must not have changed by itself since
+		w.retry("compare scans with lists", time.Minute, w.compareScans)
 		w.restoreIntoNewCluster()
 		w.newCashier().restoreEverything()
 	}
