@@ -38,6 +38,10 @@ func load(ctx context.Context, self string, p *membership.Placement, in *backup.
 	if hex.EncodeToString(in.End.SHA256) != plan.SHA256 {
 		return fmt.Errorf("%s is not the file that the leader has verified; copy that one there", plan.File)
 	}
+	// The trailer alone proves nothing of a file that is half overwritten, and the next attempt keeps what this one stores.
+	if err := in.Check(); err != nil {
+		return err
+	}
 	layout, err := p.Layout()
 	if err != nil {
 		return err

@@ -76,6 +76,21 @@ func (c *Chain) Close() {
 	}
 }
 
+// Check verifies that each file has the SHA-256 with which it was opened. It decodes no key. Afterwards, Keys yields
+// only keys of that content, even if a file is overwritten.
+func (c *Chain) Check() error {
+	for _, f := range c.files {
+		info, err := check(blocksAt(f.file, 0))
+		if err == nil && !bytes.Equal(info.End.SHA256, f.End.SHA256) {
+			err = fmt.Errorf("%w: the file has changed since it was opened", ErrDamaged)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", f.name, err)
+		}
+	}
+	return nil
+}
+
 // Keys returns an iterator over the keys of the snapshot, in the order of Compare. It ends with an error
 // unless all files are intact. It reads each file once, and holds one block of each.
 func (c *Chain) Keys() iter.Seq2[Key, error] {
@@ -96,6 +111,7 @@ func (c *Chain) oldest() link { return c.files[len(c.files)-1] }
 
 // add appends a file, even if that fails, so that Close closes it.
 func (c *Chain) add(f File, name string) error {
+	f = &stableFile{File: f}
 	info, err := Stat(f)
 	c.files = append(c.files, link{info, name, f})
 	if err != nil {

@@ -243,6 +243,35 @@ func TestChainNeedsItsOwnFiles(t *testing.T) {
 }
 
 // Damage anywhere in a chain fails its reader. A save does not read the keys, but never takes a wrong index.
+// Both contents have valid blocks at the same offsets, as after a copy that was cut off.
+func TestOverwrittenFileYieldsNoOtherKey(t *testing.T) {
+	h := Head{ID: "a", ClusterVersion: upgrade.PartialBuckets}
+	right, other := write(t, h, valueKey("k", "1")), write(t, h, valueKey("k", "2"))
+	trailer := bytes.LastIndex(right, []byte(trailerPrefix)) - blockHeaderSize
+	content := slices.Concat(other[:trailer], right[trailer:])
+	open := func() *Chain {
+		c, err := OpenFile(newMemoryFile(content), "a")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	if err := open().Check(); !errors.Is(err, ErrDamaged) {
+		t.Errorf("Check of other keys before the right trailer: got %v, want ErrDamaged", err)
+	}
+	copy(content, right)
+	c := open()
+	if err := c.Check(); err != nil {
+		t.Fatal(err)
+	}
+	copy(content, other)
+	for k, err := range c.Keys() {
+		if !errors.Is(err, ErrDamaged) {
+			t.Errorf("got %+v, %v after the file was overwritten, want ErrDamaged", k, err)
+		}
+	}
+}
+
 func TestDamagedChain(t *testing.T) {
 	m := newModel(t, upgrade.BucketDigests)
 	m.put("kept", "1")

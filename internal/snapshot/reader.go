@@ -10,9 +10,11 @@ import (
 )
 
 // Check verifies all checksums of one file with the given size. It needs no base, and decodes no key.
-func Check(file io.Reader, size int64) (info Info, err error) {
-	in := &blocks{from: file, size: size, sum: sha256.New()}
-	info.Bytes = size
+func Check(file io.Reader, size int64) (Info, error) { return check(&blocks{from: file, size: size}) }
+
+func check(in *blocks) (info Info, err error) {
+	in.sum = sha256.New()
+	info.Bytes = in.size
 	info.Head, err = readHead(in)
 	for kind := byte(headKind); err == nil && kind != endKind; {
 		var b []byte
