@@ -28,7 +28,10 @@ func (c *Coordinator) BootstrapFrom(ctx context.Context, voters map[string]strin
 	}
 	err := c.awaitAndBootstrap(ctx, voters, from)
 	hasSource := from != membership.Source{}
-	if isAlreadyFormed(err) && hasSource {
+	if noted, _ := c.notedSource(); isAlreadyFormed(err) && (hasSource || noted != membership.Source{}) {
+		// After a restart, only a leader tells whether the cluster still waits for its snapshot.
+		for len(c.Placement().Base) == 0 && !c.HasLeader() && c.sleep(ctx, retryPause) == nil {
+		}
 		c.CatchUp(ctx)
 	}
 	p := c.Placement()

@@ -145,3 +145,22 @@ func TestFounderWaitsForItsFile(t *testing.T) {
 		a.expect("n3", "kv get greeting", exitOK, "hello")
 	})
 }
+
+func TestSnapshotIsCorrectedRightAfterARestart(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		file, dir := a.saveOld(), t.TempDir()
+		restart := func() {
+			for _, id := range []string{"n1", "n2", "n3"} {
+				a.net.Kill(id)
+				a.start(id, func(c *chainmail.Config) {
+					c.DataDir = filepath.Join(dir, id)
+					c.Store = chainmail.StorePebble
+				})
+			}
+		}
+		restart()
+		a.expect("n1", bootstrapThree+" --from "+file+".typo", exitFailed, "nothing is loaded")
+		restart()
+		a.expect("n1", bootstrapThree+" --from "+file, exitOK, "has begun with 1 key")
+	})
+}
