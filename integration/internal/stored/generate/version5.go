@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"chainmail"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/integration/internal/stored/shop"
@@ -17,7 +18,8 @@ const originFile = "origin.snap"
 
 // saveOrigin writes originFile, and returns a function that removes it.
 func saveOrigin(ctx context.Context) (remove func()) {
-	c := chainmailtest.New(program{ctx}, chainmailtest.Options{Members: 1})
+	keepNoFiles := func(_ int, cfg *chainmail.Config) { cfg.DataDir = "" } // its member is called m0 too
+	c := chainmailtest.New(program{ctx}, chainmailtest.Options{Members: 1, Config: keepNoFiles})
 	must(c.Node(0).KV().Put(ctx, "founded", []byte("heirloom")))
 	must(c.Node(0).Admin().Save(ctx, originFile, admin.SaveOptions{}))
 	c.Kill(0)
