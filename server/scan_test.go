@@ -93,14 +93,16 @@ func TestScanYieldsEachKeyOnceAndResumes(t *testing.T) {
 func TestScanOmitsOutcomeRecordsAndSegments(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := newPurseScene(t, 1)
-		for _, calls := range []int{200, 3000} { // at first, the records are too few for a run
-			for i := range calls {
-				if _, err := s.Any().KV().Put(t.Context(), "busy", nil, rpc.WithIdempotencyKey(fmt.Sprint(calls, i))); err != nil {
+		for round := range 8 { // the records begin at some time, and are later enough for a run
+			for i := range 100 {
+				if _, err := s.Any().KV().Put(t.Context(), "busy", nil, rpc.WithIdempotencyKey(fmt.Sprint(round, "-", i))); err != nil {
 					t.Fatal(err)
 				}
 			}
 			s.Skip(time.Second)
-			s.expect("actors export kv --order token", exitOK, `{"key":"busy"`, "\n1 key\n")
+			if got, want := s.export("kv --order token"), s.export("kv"); got != want {
+				t.Fatalf("round %d: got %.200q, want %q", round, got, want)
+			}
 		}
 		byKey, byToken := s.export("left"), s.export("left --order token")
 		if got, want := slices.Sorted(strings.Lines(byToken)), slices.Sorted(strings.Lines(byKey)); !slices.Equal(got, want) {

@@ -13,8 +13,9 @@ type Release struct {
 	Commit  string // the full hash
 }
 
-// Releases lists the first release of each cluster version and format, oldest first. The tests of upgrades
-// and of stored data run for each. Never change or remove a line: its users still have its data.
+// Releases lists the first release of each cluster version and format, and 0.6.1, from which users upgrade
+// to 0.7.0. The oldest comes first. The tests of upgrades and of stored data run for each. Never change or
+// remove a line: its users still have its data.
 var Releases = []Release{
 	{Version: "0.1.0", Commit: "174c94a2b4a4bb86c34075d36cb7f9c6d53c6c00"},
 	{Version: "0.2.0", Commit: "da02b353fc9258c2e8e66546374590bebdec9255"},

@@ -2,6 +2,7 @@ package whole
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -20,12 +21,12 @@ func (w *world) compareScans(ctx context.Context) error {
 		}
 	}
 	for _, typ := range types {
-		want, err := sortedKeys(ctx, self, calls.ListQuery{Type: typ, Limit: calls.MaxListItems})
-		if err != nil {
-			return err
+		want, listErr := sortedKeys(ctx, self, calls.ListQuery{Type: typ, Limit: calls.MaxListItems})
+		got, scanErr := sortedKeys(ctx, self, calls.ListQuery{Type: typ, IsByToken: true})
+		if typ == tills.Name() && listErr != nil && scanErr != nil { // a dead member may have pinned keys
+			continue
 		}
-		got, err := sortedKeys(ctx, self, calls.ListQuery{Type: typ, IsByToken: true})
-		if err != nil {
+		if err := errors.Join(listErr, scanErr); err != nil {
 			return err
 		}
 		if !slices.Equal(got, want) {

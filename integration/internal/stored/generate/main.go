@@ -48,9 +48,10 @@ func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	g := &generator{ctx: ctx, world: shop.NewWorld()}
-	defer saveOrigin(ctx)()
+	if *dsn == "" {
+		writeFounded(ctx)
+	}
 	g.Cluster = chainmailtest.New(program{ctx}, chainmailtest.Options{
-		Backup:  originFile,
 		Members: 2, Durable: true, Types: types, Dependencies: []any{g.world}, Heartbeat: time.Second,
 		Config: func(_ int, cfg *chainmail.Config) {
 			cfg.DataDir = cfg.NodeID

@@ -13,17 +13,20 @@ import (
 	"chainmail/integration/internal/stored/shop"
 )
 
-// originFile is the snapshot from which the cluster is founded. It is not part of the set.
-const originFile = "origin.snap"
-
-// saveOrigin writes originFile, and returns a function that removes it.
-func saveOrigin(ctx context.Context) (remove func()) {
-	keepNoFiles := func(_ int, cfg *chainmail.Config) { cfg.DataDir = "" } // its member is called m0 too
-	c := chainmailtest.New(program{ctx}, chainmailtest.Options{Members: 1, Config: keepNoFiles})
-	must(c.Node(0).KV().Put(ctx, "founded", []byte("heirloom")))
-	must(c.Node(0).Admin().Save(ctx, originFile, admin.SaveOptions{}))
-	c.Kill(0)
-	return func() { check(os.Remove(originFile)) }
+// writeFounded leaves the data directory of a sole member that has begun with a snapshot. The other cluster cannot
+// begin so, because its topics would then begin with a gap.
+func writeFounded(ctx context.Context) {
+	const file = "origin.snap"
+	startIn := func(dir, backup string) *chainmailtest.Cluster {
+		return chainmailtest.New(program{ctx}, chainmailtest.Options{Members: 1, Durable: dir != "", Backup: backup,
+			Config: func(_ int, cfg *chainmail.Config) { cfg.DataDir = dir }})
+	}
+	origin := startIn("", "")
+	must(origin.Node(0).KV().Put(ctx, "heirloom", []byte("clock")))
+	must(origin.Node(0).Admin().Save(ctx, file, admin.SaveOptions{}))
+	origin.Kill(0)
+	startIn("founded", file).Kill(0)
+	check(os.Remove(file))
 }
 
 // writeVersion5 leaves a message with annotations, and the mark of an erased run.
