@@ -147,6 +147,29 @@ func TestScanIsCompleteWithStaleReplicaAndAfterChange(t *testing.T) {
 	})
 }
 
+func TestScanOfPinnedTypeNeedsEachMember(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		pinned := actor.NewType("pinned", actor.Options[meter]{Pinned: true})
+		set := actor.Handle(pinned, "set", func(_ context.Context, m *meter, _ actor.None) (actor.None, error) {
+			m.Units = 1
+			return actor.None{}, nil
+		})
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{pinned}})
+		if _, err := set.Ask(t.Context(), c, "a@m2", actor.None{}); err != nil {
+			t.Fatal(err)
+		}
+		wantKeys(t, "with all members", pinned.Scan(t.Context(), c.Node(0), ""), []string{"a@m2"})
+		c.Kill(2)
+		var last error
+		for _, err := range pinned.Scan(t.Context(), c.Node(0), "") {
+			last = err
+		}
+		if !errors.Is(last, rpc.ErrUnavailable) {
+			t.Errorf("without the member of the key: got %v, want ErrUnavailable", last)
+		}
+	})
+}
+
 func TestExportByTokenHasTheSameRows(t *testing.T) {
 	withTypes(t, func(t *testing.T, s *scene) {
 		keys := s.addMeters(40)

@@ -50,7 +50,7 @@ type InterruptedError struct {
 }
 
 func (e *InterruptedError) Error() string {
-	return fmt.Sprintf("%s restored: %v", plural.Of(e.Written, "key was", "keys were"), e.Err)
+	return fmt.Sprintf("at least %s restored: %v", plural.Of(e.Written, "key was", "keys were"), e.Err)
 }
 
 func (e *InterruptedError) Unwrap() error { return e.Err }

@@ -16,16 +16,13 @@ func (w *world) compareScans(ctx context.Context) error {
 	self := internalmember.Of(w.newest())
 	types := []string{kinds.KV, kinds.Counter}
 	for _, d := range self.Host.Types() {
-		if d.CheckPortable() == nil {
+		if d.CheckPortable() == nil && d.Name != tills.Name() { // a dead member may have pinned keys
 			types = append(types, d.Name)
 		}
 	}
 	for _, typ := range types {
 		want, listErr := sortedKeys(ctx, self, calls.ListQuery{Type: typ, Limit: calls.MaxListItems})
 		got, scanErr := sortedKeys(ctx, self, calls.ListQuery{Type: typ, IsByToken: true})
-		if typ == tills.Name() && listErr != nil && scanErr != nil { // a dead member may have pinned keys
-			continue
-		}
 		if err := errors.Join(listErr, scanErr); err != nil {
 			return err
 		}
