@@ -22,6 +22,7 @@ var Releases = []Release{
 	{Version: "0.4.0", Commit: "6bffa90eb441e84ce5cde7a4392d038a90f255b9"},
 	{Version: "0.5.0", Commit: "6e02991a38a860645651e7b8ad9199000377309f"},
 	{Version: "0.6.1", Commit: "725d261c239ff9d352b0381fbb901ea8ee421f3d"},
+	{Version: "0.7.0", Commit: "651a6acdb09415415dca3326ab27a857ae0d73be"},
 }
 
 // CheckOutWith extracts the source of the release into dir, but takes the directory pkg from the

@@ -27,6 +27,7 @@ var checksums = map[string]string{
 	"0.4.0":   "2515d8eaef4e79438dc0ca7bc7b6df5019b0038adc8ea6f0e5689562477a5fa8",
 	"0.5.0":   "5c5a1880a2a99e114f7eae77bcb827fb68863c0311b0f97fae4e9e0726f9f3c2",
 	"0.6.1":   "d5c234926e693d26405d675b08a9b0290ee31a7f4b3f28631d48e27173f86762",
+	"0.7.0":   "329c7a4fe309bff29c47d497b748d88bf3da5a22df8c70bee69859803ed38ae0",
 }
 
 func TestEachReleaseHasItsOriginalSet(t *testing.T) {

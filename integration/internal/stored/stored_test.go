@@ -122,7 +122,7 @@ func checkFounded(c *cluster) {
 // A generator that ran under an older cluster version would leave the newest format untested.
 func TestSnapshotsHaveFormatOfTheirRelease(t *testing.T) {
 	forEach(t, writers, func(t *testing.T, release process.Release) {
-		format := cmp.Or(map[string]int{"format7": 2, "0.1.0": 2, "0.2.0": 3, "0.4.0": 3}[release.Version], 4)
+		format := cmp.Or(map[string]int{"format7": 2, "0.1.0": 2, "0.2.0": 3, "0.4.0": 3, "0.5.0": 4, "0.6.1": 4}[release.Version], 5)
 		want := fmt.Sprintf("chainmail snapshot %d\n", format)
 		for _, name := range []string{"full.snap", "incremental.snap"} {
 			file, err := fs.ReadFile(openSet(t, release), "pebble/"+name)
