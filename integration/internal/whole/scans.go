@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"chainmail/coordinator/membership"
 	"chainmail/internal/actors/calls"
 	"chainmail/internal/actors/kinds"
 	internalmember "chainmail/internal/member"
@@ -16,11 +17,16 @@ func (w *world) compareScans(ctx context.Context) error {
 	self := internalmember.Of(w.newest())
 	types := []string{kinds.KV, kinds.Counter}
 	for _, d := range self.Host.Types() {
-		if d.CheckPortable() == nil && d.Name != tills.Name() { // a dead member may have pinned keys
+		if d.CheckPortable() == nil {
 			types = append(types, d.Name)
 		}
 	}
+	p := self.Coordinator.Placement()
+	hasDeadMember := slices.ContainsFunc(p.Members, func(m membership.Member) bool { return m.Down })
 	for _, typ := range types {
+		if hasDeadMember && p.Count(typ) < 3 { // some of its keys may have no majority
+			continue
+		}
 		want, listErr := sortedKeys(ctx, self, calls.ListQuery{Type: typ, Limit: calls.MaxListItems})
 		got, scanErr := sortedKeys(ctx, self, calls.ListQuery{Type: typ, IsByToken: true})
 		if err := errors.Join(listErr, scanErr); err != nil {
