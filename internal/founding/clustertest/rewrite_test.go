@@ -1,4 +1,4 @@
-package founding_test
+package clustertest
 
 import (
 	"errors"
