@@ -141,7 +141,7 @@ func (c *leader) warn(what string, err error) {
 // releaseKept submits a change that moves single-replica keys to where the ring places them, once
 // the member that kept them while it was down is back. See membership.Kept.
 func (c *leader) releaseKept(p *membership.Placement) {
-	if !p.Releasable() {
+	if !p.ShouldRelease() {
 		return
 	}
 	q := membership.ChangeCommand{Release: true, ExpectVersion: p.Version, Key: NewKey(), By: c.cfg.Self.ID}

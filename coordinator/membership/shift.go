@@ -118,14 +118,25 @@ func (p *Placement) countPairs() []countPair {
 // so that their single-replica keys, which nobody else has, stay assigned to them. It skips
 // members whose copies were declared lost, because there is nothing to wait for.
 func (p *draft) keepDownMembers() {
-	if p.Running == nil || !slices.ContainsFunc(p.countPairs(), func(w countPair) bool { return w.base == 1 }) {
+	if p.Running == nil {
 		return
+	}
+	for _, id := range p.membersToKeep() {
+		p.Kept = append(slices.Clip(p.Kept), Kept{Member: id, Ring: p.Base})
+	}
+}
+
+// membersToKeep returns the members that the next step would add to Kept.
+func (p *Placement) membersToKeep() (ids []string) {
+	if !slices.ContainsFunc(p.countPairs(), func(w countPair) bool { return w.base == 1 }) {
+		return nil
 	}
 	for _, m := range p.Base {
 		if x, _ := p.Member(m.ID); x.Down && x.Incarnation != 0 && !p.Keeps(m.ID) {
-			p.Kept = append(slices.Clip(p.Kept), Kept{Member: m.ID, Ring: p.Base})
+			ids = append(ids, m.ID)
 		}
 	}
+	return ids
 }
 
 // dropKept stops assigning single-replica keys to a member that kept them while it was down,
@@ -236,6 +247,11 @@ func (p *Placement) isBack(id string) bool {
 func (p *Placement) Releasable() bool {
 	return p.Running == nil && len(p.Kept) > 0 && p.isBack(p.Kept[len(p.Kept)-1].Member)
 }
+
+// ShouldRelease is like Releasable, but reports false while the change would end without a step. It would first
+// keep another member that is down, and members are released newest first. Such a command is still valid, because
+// the leaders of earlier releases send it.
+func (p *Placement) ShouldRelease() bool { return p.Releasable() && len(p.membersToKeep()) == 0 }
 
 // copiesFromDownMember reports whether the active step would copy single-replica keys from a member
 // that is down.

@@ -279,6 +279,41 @@ func TestSoleReplicaDoesNotBlockRemoval(t *testing.T) {
 	})
 }
 
+// The keys of a member that is back cannot move while another one is down. A leader that tried would commit
+// empty changes without end.
+func TestSoleReplicasMoveOnlyWhenAllMembersAreBack(t *testing.T) {
+	one := program(actor.Options[sum]{Replicas: 1}, "add")
+	o := chainmailtest.Options{Members: 5, Durable: true, Types: []actor.Registered{one}}
+	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
+		addWithRetries(t, c.Node(0), "k")
+		co := coordinator.Of(c.Node(0))
+		happens := func(is func(*membership.Placement) bool) bool {
+			ctx, done := context.WithTimeout(t.Context(), 20*time.Second)
+			defer done()
+			return co.Await(ctx, is) == nil
+		}
+		c.Kill(3)
+		c.Settle()
+		removal := must(co.Submit(t.Context(), admin.ChangeRequest{Remove: []string{"m3"}}))
+		must(co.Wait(t.Context(), removal.ID))
+		c.Kill(2)
+		if !happens(func(p *membership.Placement) bool { m, _ := p.Member("m2"); return m.Down }) {
+			t.Fatal("m2 is not marked down")
+		}
+		c.Restart(3)
+		if happens(func(p *membership.Placement) bool { return p.Changes()[0].Steps == 0 }) {
+			t.Fatalf("got the change %+v, want none without a step", co.Placement().Changes()[0])
+		}
+		if p := co.Placement(); !p.Releasable() {
+			t.Fatalf("got %s, want m3 to be back and kept", p)
+		}
+		c.Restart(2)
+		if !happens(func(p *membership.Placement) bool { return p.Running == nil && len(p.Kept) == 0 }) {
+			t.Errorf("got %s, want no kept member", co.Placement())
+		}
+	})
+}
+
 // TestReplicaCountChanges gives a type more replicas, and fewer, while it is in use. Nothing is
 // lost. Members whose programs have the old count can still be restarted.
 func TestReplicaCountChanges(t *testing.T) {
