@@ -51,7 +51,7 @@ func CheckAccess(from membership.Source, configured []string) error {
 		return nil
 	}
 	return errors.New(`"endpoint", "profile" and "credentials" must be those of the member's "backup.to"; ` +
-		`to use others, put the location into "server.bootstrap_from" of each founder`)
+		`to use others, put the location into "server.bootstrap_from" of each voter`)
 }
 
 func open(ctx context.Context, from membership.Source) (*backup.Snapshot, error) {

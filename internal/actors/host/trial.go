@@ -118,7 +118,7 @@ func (f *Findings) await(d *Type, run func() stateTrial) stateTrial {
 	}
 	result := make(chan stateTrial, 1)
 	go func() {
-		growStack(0) // saves a quarter of the row bulk/found/indexed
+		growStack(0) // saves a tenth of the row bulk/found/unique
 		result <- run()
 	}()
 	timeout := time.NewTimer(trialTimeout)
