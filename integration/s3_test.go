@@ -147,6 +147,7 @@ type backedUpShop struct {
 	*cluster
 	store    *seaweed
 	program  string
+	dir      string // in which all scripts run
 	settings process.Settings
 	old      string // the ID of the first cluster
 }
@@ -154,7 +155,7 @@ type backedUpShop struct {
 // A shop backs itself up while its leader and its store fail. Then it loses all disks, and returns by the runbook.
 func TestBackupsInS3(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
-	b := &backedUpShop{store: startSeaweed(t), program: build(t, "..", "./examples/tickets")}
+	b := &backedUpShop{store: startSeaweed(t), program: build(t, "..", "./examples/tickets"), dir: t.TempDir()}
 	b.settings = process.Settings{Store: chainmail.StorePebble,
 		Extra: fmt.Sprintf("backup {\n to = %q\n every = \"2s\"\n full = \"8s\"\n keep = \"10s\"\n}\n", b.url(""))}
 	b.cluster = startClusterWith(t, b.program, 3, b.settings, nil)
@@ -202,7 +203,7 @@ func (b *backedUpShop) url(path string) string {
 func (b *backedUpShop) runScript(script string) string {
 	b.t.Helper()
 	script = strings.NewReplacer(`/mnt/backups"`, b.url("")+`"`, "/mnt/backups/$old", b.url("/$old")).Replace(script)
-	out, err := shell(b.t, b.t.TempDir(), "cluster() { "+b.program+` "$@"; }`+"\ntrap - EXIT\n"+script, "old="+b.old,
+	out, err := shell(b.t, b.dir, "cluster() { "+b.program+` "$@"; }`+"\ntrap - EXIT\n"+script, "old="+b.old,
 		"CLUSTER_HTTP_ADDR="+strings.Join(b.endpoints(), ","), "CLUSTER_MEMBERS="+strings.Join(b.set.Join, ","))
 	if err != nil {
 		b.t.Fatalf("%s: %v\n%s", script, err, out)
