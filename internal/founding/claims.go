@@ -30,7 +30,7 @@ type claim struct {
 type claimBatch struct {
 	all     []claim
 	bytes   int
-	written tokenFilter // of the earlier batches; saves a tenth of the row bulk/found/unique
+	written tokenFilter // the tokens of all claims written so far; saves a tenth of the row bulk/found/unique
 }
 
 // tokenFilter is a Bloom filter with one hash function.

@@ -18,7 +18,7 @@ import (
 	"chainmail/ring"
 )
 
-// loader writes one founder's copies to its store. It reads the snapshot once, and again if that has segments:
+// loader writes one founder's copies to its store. It decodes the snapshot once, and again if that has segments:
 // each accepts only what its key lists, which may come later.
 type loader struct {
 	self      string

@@ -229,7 +229,7 @@ func (c *CSV) isHeader(all []string) bool {
 	return len(c.Columns)+len(c.skipped) > 1 && slices.EqualFunc(all, c.header, isSameName)
 }
 
-// resemblesStatedHeader reports whether a cell is the name that Format.Header gives to its column.
+// resemblesStatedHeader reports whether any cell of a record equals its column's name in Format.Header.
 func (c *CSV) resemblesStatedHeader(all []string) bool {
 	for i, name := range c.format.Header[:min(len(c.format.Header), len(all))] {
 		if name != "" && isSameName(name, all[i]) {

@@ -11,7 +11,7 @@ import (
 	"chainmail/internal/transfer"
 )
 
-// ToStates returns the Writer of the files that Input.States reads. It heeds only the format in o.
+// ToStates returns the Writer of the files that Input.States reads. Of o, it uses only CSV and NoFormulaGuard.
 func ToStates(ctx context.Context, w io.Writer, c transfer.Cluster, typ string, o admin.ExportOptions) (transfer.Writer, error) {
 	if !o.CSV && !o.NoFormulaGuard {
 		return linesWriter{bufio.NewWriter(w)}, nil
